@@ -14,6 +14,7 @@ class Rule(enum.StrEnum):
 
     COHORT_SIZE = "cohort-size"
     COHORT_DIFFERENCE = "cohort-difference"
+    MISSING = "missing-values"
     CELL_SIZE = "cell-size"
     PARAMETERS = "parameters-per-row"
     WEIGHTS = "effective-rows"
@@ -26,3 +27,7 @@ class Blocked(AnalyticsError):
     def __init__(self, rule: Rule, message: str) -> None:
         super().__init__(message)
         self.rule = rule
+
+
+class InconsistentSumsError(AnalyticsError):
+    """No rows can produce these totals, so a participant sent false sums."""

@@ -20,3 +20,7 @@ class Frame:
     """The categorical columns and `site`, as indices into their levels, with `MISSING_CODE` for a missing value."""
     excluded: int = 0
     """The site's other rows: those outside the cohort, and those that its owner dropped from the study."""
+
+    def present(self, column: str) -> NDArray[np.bool_]:
+        """Which rows have a value in the column."""
+        return ~np.isnan(self.numbers[column]) if column in self.numbers else self.codes[column] != MISSING_CODE

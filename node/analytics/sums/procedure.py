@@ -12,7 +12,7 @@ roots, and stable sorts.
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias, TypeVar
 
 import numpy as np
@@ -33,6 +33,7 @@ class Size:
 
     counts: int = 0
     reals: int = 0
+    flags: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +42,8 @@ class Sum:
 
     size: Size
     local: Callable[[Frame], tuple[ArrayLike, ArrayLike]]
+    flags: Callable[[Frame], ArrayLike] = lambda frame: ()
+    """A site's flags. The total shows whether any site raised one, but not which or how many."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +52,12 @@ class Totals:
 
     counts: NDArray[np.int64]
     reals: NDArray[np.float64]
+    flags: NDArray[np.bool_] = field(default_factory=lambda: np.zeros(0, np.bool_))
+
+    @property
+    def size(self) -> Size:
+        """The number of values."""
+        return Size(self.counts.size, self.reals.size, self.flags.size)
 
 
 Steps: TypeAlias = Generator[Sum, Totals, T]
@@ -59,6 +68,8 @@ class Procedure(ABC):
 
     def __init__(self, analysis: Analysis) -> None:
         self.analysis = analysis
+        self.own_cells = False
+        """Whether each site applies the rules on the sum to its own rows. It is set before `steps` is called."""
 
     @property
     @abstractmethod
@@ -94,3 +105,8 @@ def counts(size: int, local: Callable[[Frame], ArrayLike]) -> Steps[NDArray[np.i
 def reals(size: int, local: Callable[[Frame], ArrayLike]) -> Steps[NDArray[np.float64]]:
     """Sum a flat vector of real numbers."""
     return (yield Sum(Size(reals=size), lambda frame: ((), local(frame)))).reals
+
+
+def flags(size: int, local: Callable[[Frame], ArrayLike]) -> Steps[NDArray[np.bool_]]:
+    """Find out which of a flat vector of flags any site raises."""
+    return (yield Sum(Size(flags=size), lambda frame: ((), ()), local)).flags

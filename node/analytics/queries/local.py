@@ -1,0 +1,44 @@
+"""Runs a query in one process, with the arithmetic of a federated run."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, Blocked, Rule
+from node.analytics.queries.registry import computation_for
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.computation import Computation
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result
+from node.analytics.sums.state import Outcome, Withheld
+
+
+def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = True) -> Result:
+    """The result for one frame per site. Without `rules`, no disclosure rule applies: use that for one's own rows.
+
+    Raises:
+        Blocked: A rule withholds the result.
+        AnalyticsError: The query is invalid, or has no answer.
+    """
+    if not rules:
+        analysis = replace(analysis, plan=analysis.plan.model_copy(update={"k": 1}), is_protected=False)
+        if not any(frame.rows for frame in frames):
+            raise AnalyticsError(f"Cohort {analysis.query.cohort} has no rows. Choose another with --cohort.")
+    outcome = run_rounds(computation_for(analysis), frames)
+    if not isinstance(outcome, Withheld):
+        return outcome.result
+    if outcome.rule in tuple(Rule):
+        raise Blocked(Rule(outcome.rule), outcome.message)
+    raise AnalyticsError(outcome.message)
+
+
+def run_rounds(computation: Computation, frames: Sequence[Frame]) -> Outcome:
+    """Sum the sites' words until the query ends. Raises `Blocked` if a site leaves."""
+    state = computation.initial()
+    while (outcome := computation.outcome(state)) is None:
+        total = np.zeros(computation.length, np.int64)
+        for frame in frames:
+            total += computation.contribute(state, frame, None)
+        state = computation.advance(state, total)
+    return outcome

@@ -1,0 +1,27 @@
+"""Maps a query to its procedure."""
+
+from collections.abc import Callable, Mapping
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.count import CountProcedure
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.computation import Computation
+from node.analytics.sums.procedure import Procedure
+
+_PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
+    "count": CountProcedure,
+}
+
+
+def procedure_for(analysis: Analysis) -> Procedure:
+    """Validate a query against its plan. Raises `AnalyticsError`."""
+    query = analysis.query
+    analysis.check_names()
+    if query.kind not in _PROCEDURES:
+        raise AnalyticsError(f"This version of Lepton has no {query.kind} query.")
+    return _PROCEDURES[query.kind](analysis)
+
+
+def computation_for(analysis: Analysis, *, own_cells: bool = False) -> Computation:
+    """The rounds of a query. Raises `AnalyticsError` if the plan doesn't permit it."""
+    return Computation(procedure_for(analysis), own_cells=own_cells)

@@ -1,0 +1,32 @@
+"""The cell rule, which all queries share: a cell has no rows, or at least k."""
+
+import math
+from collections.abc import Sequence
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from node.analytics.errors import Blocked, Rule
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.frame import Frame
+
+
+def is_small(counts: ArrayLike, k: int) -> NDArray[np.bool_]:
+    """Which cells have from 1 to k - 1 rows."""
+    cells = np.asarray(counts)
+    return np.asarray((cells > 0) & (cells < k))
+
+
+def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
+    """Raise `Blocked` if a cell is small. `what` starts the message, and `remedy` is a sentence."""
+    if is_small(counts, k).any():
+        raise Blocked(Rule.CELL_SIZE, f"{what} has a cell with fewer than {k} rows. {remedy}")
+
+
+def cell_counts(analysis: Analysis, frame: Frame, factors: Sequence[str]) -> NDArray[np.int64]:
+    """The rows in each combination of levels, with one axis per factor. The factors have no missing values."""
+    shape = tuple(len(analysis.levels(factor)) for factor in factors)
+    cells = np.zeros(frame.rows, np.int64)
+    for factor, levels in zip(factors, shape, strict=True):
+        cells = cells * levels + frame.codes[factor]
+    return np.bincount(cells, minlength=math.prod(shape)).reshape(shape)

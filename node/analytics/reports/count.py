@@ -1,0 +1,12 @@
+"""The report of a count."""
+
+from node.analytics.reports.report import Cell, Report, Table
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.procedure import Result
+
+
+def report(result: Result, analysis: Analysis) -> Report:
+    """The rows in the cohort, and the others."""
+    counts = (Cell(result[key], f"{result[key]:,}") for key in ("rows", "excluded"))
+    row = (Cell(result["cohort"], result["cohort"]), *counts)
+    return Report("Count", (Table("Count", ("cohort", "rows", "excluded"), (row,)),), json=dict(result))

@@ -1,0 +1,272 @@
+"""Runs a procedure as rounds of integer sums: first the sites' vetoes, then the procedure's own sums.
+
+A veto round sums a flag for each rule, and a tally of the sites that have at least k rows. No count of rows is summed
+until the vetoes have passed. There is a second veto round in two cases:
+
+- The tally is below three, so the sites must now apply the cell rules to their own rows.
+- The cohort has a filter. Then the first round has only the tally, which is zero for both an empty and a small cohort.
+  A veto would show every participant that somebody matches the filter.
+"""
+
+import copy
+from collections.abc import Generator
+from dataclasses import dataclass, replace
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.spec.plan import SITE
+from node.analytics.sums import words
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Procedure, Result, Size, Sum, Totals
+from node.analytics.sums.state import (
+    FAILED,
+    INCONSISTENT,
+    OUTCOME_BYTES_MAX,
+    Answered,
+    Outcome,
+    State,
+    Transcript,
+    Withheld,
+    decode_state,
+    encode_state,
+    transcript_bytes,
+)
+from node.analytics.sums.vetoes import explain_veto, find_veto
+
+MASKING_SITES_MIN: Final = 3
+"""With fewer sites, one can subtract its own sums and get the other's."""
+_VETO_ROUNDS_MAX: Final = 2
+_VETO_SIZE: Final = Size(counts=1, flags=len(Rule))
+_ENVELOPE_COUNTS: Final = 2
+_INCONSISTENT: Final = Withheld(
+    INCONSISTENT,
+    "The sites' sums contradict each other, so a participant sent false ones. Run the query again; "
+    "if this repeats, amend the study to find out which.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Vetoes:
+    """A veto round."""
+
+    own_cells: bool
+    is_tally_only: bool = False
+    size: Size = _VETO_SIZE
+
+
+class Computation:
+    """One query's rounds. Everything but `contribute` is public, and gives the same bytes on every machine."""
+
+    def __init__(self, procedure: Procedure, *, own_cells: bool = False) -> None:
+        """With `own_cells`, on which all members must agree, each site applies the cell rules to its own rows."""
+        self._procedure = procedure
+        self._analysis = analysis = procedure.analysis
+        self._own_cells = analysis.is_protected and (
+            own_cells
+            or analysis.plan.per_site_rules
+            or SITE in analysis.query.columns
+            or len(analysis.sites) < MASKING_SITES_MIN
+        )
+        self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(), *procedure.sizes)))
+        self._replayed: tuple[Transcript, Sum | _Vetoes | Outcome] | None = None
+
+    @property
+    def length(self) -> int:
+        """The number of words in every contribution."""
+        return max(map(_word_count, self._sizes))
+
+    @property
+    def rounds_max(self) -> int:
+        """The query has an outcome after at most this many sums."""
+        return _VETO_ROUNDS_MAX + max(self._procedure.sums_max, 1)
+
+    @property
+    def state_bytes_max(self) -> int:
+        """The size of the largest state file."""
+        return max(OUTCOME_BYTES_MAX, self.rounds_max * max(map(transcript_bytes, self._sizes)))
+
+    def initial(self) -> State:
+        """The state before the first sum."""
+        return Transcript()
+
+    def encode(self, state: State) -> bytes:
+        """The state's file."""
+        return encode_state(state)
+
+    def open(self, file: bytes) -> State:
+        """Parse a state's file. Raises `AnalyticsError` for a transcript that this query cannot have produced."""
+        state = decode_state(file)
+        if isinstance(state, Transcript):
+            self._pending(state)
+        return state
+
+    def outcome(self, state: State) -> Outcome | None:
+        """How the query ended, or None if it needs another sum."""
+        return None if isinstance(state, Transcript) else state
+
+    def contribute(
+        self, state: State, frame: Frame | None, secret: bytes | None, *, veto: Rule | None = None
+    ) -> NDArray[np.int32]:
+        """One participant's words for the next sum.
+
+        Args:
+            state: A state that this member computed itself.
+            frame: The site's rows in the cohort, or None for a participant without data.
+            secret: Random bytes for this contribution only. None turns the dither off, for sums that stay local.
+            veto: A rule that the caller found violated. Pass it in every round.
+
+        Raises:
+            Blocked: After the veto rounds. The site must then commit nothing: zeros would expose the others' sums.
+        """
+        step, noise = self._pending(state), words.Noise(secret or b"")
+        if isinstance(step, _Vetoes):
+            parts = self._vote(step, frame, veto, noise)
+        elif veto is not None:
+            raise Blocked(veto, explain_veto(self._procedure, veto))
+        else:
+            flags, counts, reals = _evaluate(step, frame)
+            dither = None if secret is None else noise
+            parts = [words.encode_flags(flags, noise), words.encode_counts(counts), words.encode_reals(reals, dither)]
+        vector = np.concatenate(parts).astype(np.int32)
+        return np.pad(vector, (0, self.length - vector.size))
+
+    def advance(self, state: State, total: NDArray[np.integer]) -> State:
+        """The state after a sum of all participants' words. False sums end the query as `Withheld`."""
+        step = self._pending(state)
+        assert isinstance(state, Transcript)
+        if total.shape != (self.length,):
+            return _INCONSISTENT
+        totals = _decode(step, total.astype(np.int64))
+        if (totals.counts < 0).any() or (totals.counts > words.COUNT_MAX).any():
+            return _INCONSISTENT
+        transcript = Transcript((*state.totals, totals))
+        following = self._replay(transcript)
+        return transcript if isinstance(following, Sum | _Vetoes) else following
+
+    def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
+        has_rows = veto not in (None, Rule.COHORT_SIZE) if frame is None else frame.rows >= self._analysis.k
+        if step.is_tally_only:
+            veto = None
+        elif veto is None and frame is not None:
+            veto = find_veto(self._procedure, frame, own_cells=step.own_cells)
+        flags = words.encode_flags([rule is veto for rule in Rule], noise)
+        return [flags, words.encode_tally(None if veto else has_rows, noise)]
+
+    def _pending(self, state: State) -> Sum | _Vetoes:
+        step = self._replay(state) if isinstance(state, Transcript) else state
+        if not isinstance(step, Sum | _Vetoes):
+            raise AnalyticsError("The state is not one from which this query continues. Run the query again.")
+        return step
+
+    def _replay(self, transcript: Transcript) -> Sum | _Vetoes | Outcome:
+        replayed = self._replayed
+        if replayed is None or replayed[0] is not transcript:
+            with np.errstate(all="ignore"):
+                replayed = self._replayed = transcript, self._follow(transcript)
+        return replayed[1]
+
+    def _follow(self, transcript: Transcript) -> Sum | _Vetoes | Outcome:
+        rounds = self._rounds()
+        try:
+            try:
+                step = next(rounds)
+                for totals in transcript.totals:
+                    if totals.size != step.size:
+                        return _INCONSISTENT
+                    step = rounds.send(copy.deepcopy(totals))
+            except StopIteration as stop:
+                file = encode_state(Answered(stop.value))
+                if len(file) > OUTCOME_BYTES_MAX:
+                    return Withheld(FAILED, "The result is too large. Ask for fewer variables or groups.")
+                answer = decode_state(file)
+                assert isinstance(answer, Answered)
+                return answer
+        except Blocked as blocked:
+            return Withheld(blocked.rule.value, str(blocked))
+        except (InconsistentSumsError, ArithmeticError, ValueError, IndexError):
+            # Totals that no rows can produce break a procedure's arithmetic in these ways.
+            return _INCONSISTENT
+        except AnalyticsError as error:
+            return Withheld(FAILED, str(error))
+        is_within_bounds = len(transcript.totals) < self.rounds_max and _word_count(step.size) <= self.length
+        return step if is_within_bounds else _INCONSISTENT
+
+    def _rounds(self) -> Generator[Sum | _Vetoes, Totals, Result]:
+        analysis, procedure = self._analysis, copy.copy(self._procedure)
+        cohort = analysis.plan.cohorts.get(analysis.query.cohort)
+        first = _Vetoes(self._own_cells, is_tally_only=analysis.is_protected and bool(cohort and cohort.where))
+        sites = self._sites_with_rows((yield first))
+        procedure.own_cells = analysis.is_protected and (self._own_cells or sites < MASKING_SITES_MIN)
+        if first != (second := _Vetoes(procedure.own_cells)):
+            self._sites_with_rows((yield second))
+
+        steps = procedure.steps()
+        try:
+            step, result = next(steps), None
+        except StopIteration as stop:
+            step, result = Sum(Size(), lambda frame: ((), ())), stop.value
+        totals = yield _add_envelope(step)
+        rows, excluded = totals.counts[-_ENVELOPE_COUNTS:].tolist()
+        if rows < sites * analysis.k:
+            raise InconsistentSumsError
+        totals = replace(totals, counts=totals.counts[:-_ENVELOPE_COUNTS])
+        while result is None:
+            try:
+                step = steps.send(totals)
+            except StopIteration as stop:
+                result = stop.value
+            else:
+                totals = yield step
+        query = analysis.query
+        envelope = {"kind": query.kind, "rows": rows, "excluded": excluded, "sites": list(analysis.sites)}
+        return {**envelope, "cohort": query.cohort, **result}
+
+    def _sites_with_rows(self, totals: Totals) -> int:
+        sites = int(totals.counts[0])
+        vetoes = [rule for rule, is_raised in zip(Rule, totals.flags, strict=True) if is_raised]
+        if vetoes or not sites:
+            rule = vetoes[0] if vetoes else Rule.COHORT_SIZE
+            raise Blocked(rule, explain_veto(self._procedure, rule))
+        if sites > len(self._analysis.sites):
+            raise InconsistentSumsError
+        return sites
+
+
+def _with_envelope(size: Size) -> Size:
+    return replace(size, counts=size.counts + _ENVELOPE_COUNTS)
+
+
+def _add_envelope(step: Sum) -> Sum:
+    """Count the rows along with the procedure's first sum, which saves a round."""
+
+    def local(frame: Frame) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+        counts, reals = step.local(frame)
+        return np.append(np.asarray(counts, np.float64), [frame.rows, frame.excluded]), np.asarray(reals, np.float64)
+
+    return replace(step, size=_with_envelope(step.size), local=local)
+
+
+def _word_count(size: Size) -> int:
+    return size.flags * words.FLAG_WORDS + size.counts * words.COUNT_WORDS + size.reals * words.REAL_WORDS
+
+
+def _evaluate(step: Sum, frame: Frame | None) -> list[NDArray[np.float64]]:
+    """A site's flags, counts and reals."""
+    sizes = [step.size.flags, step.size.counts, step.size.reals]
+    if frame is None:
+        return [np.zeros(size) for size in sizes]
+    with np.errstate(all="ignore"):
+        values = [np.asarray(part, np.float64).ravel() for part in (step.flags(frame), *step.local(frame))]
+    assert [part.size for part in values] == sizes
+    return values
+
+
+def _decode(step: Sum | _Vetoes, total: words.Words) -> Totals:
+    size = step.size
+    ends = np.cumsum([size.flags * words.FLAG_WORDS, size.counts * words.COUNT_WORDS, size.reals * words.REAL_WORDS])
+    flags, counts, reals, _ = np.split(total, ends)
+    counts = np.array([words.decode_tally(counts[0])]) if isinstance(step, _Vetoes) else words.decode_counts(counts)
+    return Totals(counts, words.decode_reals(reals), words.decode_flags(flags))

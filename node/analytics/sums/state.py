@@ -1,0 +1,110 @@
+"""The state of a query, and its file: the totals so far, or the outcome."""
+
+import json
+import struct
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.sums.procedure import Result, Size, Totals
+
+FAILED: Final = "failed"
+"""Stands for the rule if the statistics have no answer, such as a fit that doesn't converge."""
+INCONSISTENT: Final = "inconsistent-sums"
+"""Stands for the rule if honest sites cannot have produced the totals."""
+OUTCOME_BYTES_MAX: Final = 4 << 20
+ROUNDS_MAX: Final = 10_000
+_TRANSCRIPT_TAG: Final = b"lepton query transcript 1\n"
+_OUTCOME_TAG: Final = b"lepton query outcome 1\n"
+_SIZES: Final = struct.Struct("<III")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Transcript:
+    """The totals of a running query's rounds."""
+
+    totals: tuple[Totals, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Answered:
+    """A query's result."""
+
+    result: Result
+
+
+@dataclass(frozen=True, slots=True)
+class Withheld:
+    """Why a query has no result."""
+
+    rule: str
+    """The value of a `Rule`, or `FAILED` or `INCONSISTENT`."""
+    message: str
+
+
+Outcome: TypeAlias = Answered | Withheld
+State: TypeAlias = Transcript | Outcome
+
+
+def encode_state(state: State) -> bytes:
+    """The state's only encoding. Raises `ValueError` if a result has a number that isn't finite."""
+    if isinstance(state, Transcript):
+        return _TRANSCRIPT_TAG + b"".join(map(_encode_totals, state.totals))
+    body = {"result": state.result} if isinstance(state, Answered) else {"rule": state.rule, "message": state.message}
+    return _OUTCOME_TAG + json.dumps(body, allow_nan=False, separators=(",", ":")).encode()
+
+
+def decode_state(file: bytes) -> State:
+    """Invert `encode_state`. Raises `AnalyticsError` for any other bytes."""
+    try:
+        state = _decode_transcript(file) if file.startswith(_TRANSCRIPT_TAG) else _decode_outcome(file)
+        if encode_state(state) == file:
+            return state
+    except (ValueError, struct.error, RecursionError):
+        pass
+    raise AnalyticsError("The query's state is damaged, or from a newer version of Lepton. Run the query again.")
+
+
+def read_outcome(file: bytes) -> Outcome:
+    """Parse a query's last state. Raises `AnalyticsError`."""
+    state = decode_state(file)
+    if isinstance(state, Transcript):
+        raise AnalyticsError("The query has not finished.")
+    return state
+
+
+def transcript_bytes(size: Size) -> int:
+    """An upper bound on what one round adds to a transcript's file."""
+    return len(_TRANSCRIPT_TAG) + _SIZES.size + 8 * (size.counts + size.reals) + size.flags
+
+
+def _encode_totals(totals: Totals) -> bytes:
+    arrays = totals.counts.astype("<i8"), totals.reals.astype("<f8"), totals.flags.astype("u1")
+    return _SIZES.pack(*map(len, arrays)) + b"".join(array.tobytes() for array in arrays)
+
+
+def _decode_transcript(file: bytes) -> Transcript:
+    rounds, at = [], len(_TRANSCRIPT_TAG)
+    while at < len(file):
+        sizes, arrays = _SIZES.unpack_from(file, at), []
+        at += _SIZES.size
+        for size, dtype in zip(sizes, ("<i8", "<f8", "u1"), strict=True):
+            arrays.append(np.frombuffer(file, dtype, size, at))
+            at += arrays[-1].nbytes
+        counts, reals, flags = arrays
+        if (counts < 0).any() or not np.isfinite(reals).all() or len(rounds) == ROUNDS_MAX:
+            raise ValueError("invalid totals")
+        rounds.append(Totals(counts.astype(np.int64), reals.astype(np.float64), flags.astype(np.bool_)))
+    return Transcript(tuple(rounds))
+
+
+def _decode_outcome(file: bytes) -> Outcome:
+    body: Any = json.loads(file.removeprefix(_OUTCOME_TAG)) if len(file) <= OUTCOME_BYTES_MAX else None
+    match body:
+        case {"result": dict(result)}:
+            return Answered(result)
+        case {"rule": str(rule), "message": str(message)}:
+            return Withheld(rule, message)
+    raise ValueError("invalid outcome")

@@ -1,0 +1,50 @@
+"""A site's reasons to veto any query, and what the analyst is told about a veto."""
+
+from node.analytics.errors import Blocked, Rule
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Procedure
+
+_ADVICE = {
+    Rule.COHORT_SIZE: (
+        "Cohort {cohort} is empty, or it includes or excludes fewer than {k} of a site's rows. Choose another with "
+        "--cohort, or widen it with `lepton study amend`. A site with a few incomplete rows can drop them at approval."
+    ),
+    Rule.COHORT_DIFFERENCE: (
+        "At one or more sites, cohort {cohort} differs from a cohort that was queried earlier by fewer than {k} rows. "
+        "Use the earlier cohort, which `lepton study show` lists."
+    ),
+    Rule.MISSING: (
+        "Cohort {cohort} has missing values in a column that this query needs complete ({columns}). "
+        "Omit --cohort, or add a cohort that is complete in these columns with `lepton study amend`."
+    ),
+    Rule.CELL_SIZE: (
+        "A site has a cell with fewer than {k} rows. Each site checks its own cells if the query uses `site`, fewer "
+        "than three sites have rows, or the study requires it. Use fewer or coarser variables, or a larger cohort."
+    ),
+    Rule.PARAMETERS: "A site has too few rows for this many parameters. Remove terms, or use a larger cohort.",
+    Rule.WEIGHTS: "A few of a site's rows would dominate the sums. Remove terms, or transform skewed columns.",
+    Rule.DOMAIN: "A site has values for which the query is undefined. Change the query, or exclude them by a cohort.",
+}
+
+
+def find_veto(procedure: Procedure, frame: Frame, *, own_cells: bool) -> Rule | None:
+    """The first rule that stops this site from answering."""
+    analysis = procedure.analysis
+    if 0 < frame.rows < analysis.k:
+        return Rule.COHORT_SIZE
+    if not all(frame.present(column).all() for column in analysis.query.complete_columns):
+        return Rule.MISSING
+    try:
+        procedure.check_site(frame, own_cells=own_cells)
+    except Blocked as blocked:
+        return blocked.rule
+    return None
+
+
+def explain_veto(procedure: Procedure, rule: Rule) -> str:
+    """What to change. It depends only on the query, so it cannot point to a site."""
+    query = procedure.analysis.query
+    columns = ", ".join(query.complete_columns)
+    return procedure.explain_veto(rule) or _ADVICE[rule].format(
+        cohort=query.cohort, k=procedure.analysis.k, columns=columns
+    )
