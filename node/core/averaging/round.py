@@ -19,6 +19,7 @@ Rules:
 - A backup reducer recomputes a sum that cannot be fetched, from the same contributors.
 - Training for the next round starts once this member has the new model, even if the current round is still closing.
 - Transactions are resubmitted with exponential backoff until they appear on the ledger.
+- In an exact job, nobody is reported late or missing. A member that cannot contribute leaves, which ends the job.
 
 After every input, `round_plan` derives the required work from the ledger and the completed work, and the machine starts
 or cancels work to match. It therefore needs no journal to resume after a restart, and tolerates missed blocks. It
@@ -242,6 +243,8 @@ class AveragingRound:
         """Members that the phase waits for, except this member and those that it has reported as late."""
         if self._org not in record.cohort or (self._view is not None and self._view.closing is not None):
             return set()
+        if self._view is not None and self._view.job.exact:
+            return set(self._departed(record)) - {self._org}
         reported = {complaint.member for complaint in record.lates if complaint.by == self._org}
         waiting = (waited_for(record) | set(self._lost_reducers(record))) - reported
         return (waiting | self._departed(record)) - {self._org}
@@ -316,7 +319,7 @@ class AveragingRound:
 
 
 def _quorum(job: JobView, record: Record) -> int:
-    return round_quorum(record, job.terms, job.protocol)
+    return round_quorum(record, job.terms, job.protocol, exact=job.exact)
 
 
 def _finished_count(record: Record) -> int:

@@ -11,6 +11,7 @@ from node.core.averaging.types import (
     FetchResult,
     FetchShares,
     FetchStatistics,
+    FinalState,
     InputStatus,
     LedgerView,
     MakeModel,
@@ -20,6 +21,7 @@ from node.core.averaging.types import (
     Train,
     TrainOutcome,
     Unmask,
+    Veto,
     Work,
     WorkOutcome,
 )
@@ -28,10 +30,13 @@ from node.ledger.contracts.training import (
     Commit,
     CommitFrom,
     CommitMasked,
+    Ending,
+    Finish,
     Have,
     JobView,
     Late,
     LeafRange,
+    Leave,
     Missing,
     PassOn,
     Phase,
@@ -51,6 +56,9 @@ from node.ledger.contracts.training.types import EXPONENT_MIN
 
 UNABLE_REASON = "see the members' logs"
 """The only reason that is published when preparing fails. The error may quote rows, or be a program's own text."""
+FAILED_RULE = "computation-failed"
+LOST_RULE = "input-lost"
+"""The reasons for leaving an exact job, besides a `Veto`."""
 
 Calls = list[tuple[str, object]]
 """Transactions, each as its method and payload."""
@@ -73,6 +81,9 @@ class RoundPlan:
         if has_left(job, record, self._org):
             # The others serve it nothing of this round.
             return [], []
+        if job.exact and (rule := self._reason_to_leave(view)) is not None:
+            # Cancelling failed work would forget the failure.
+            return list(self.failed), [("leave", Leave(job.id, rule))]
         match view.own:
             case InputStatus.UNCHECKED:
                 return [CheckInput(record.base)], []
@@ -82,6 +93,18 @@ class RoundPlan:
                 return self._phase(view)
             case _:
                 assert_never(view.own)
+
+    def _reason_to_leave(self, view: LedgerView) -> str | None:
+        """Why this member cannot contribute to an exact job's round. No sum may lack it, so it must end the job."""
+        record = view.round
+        # Peers can give back lost statistics, and in `CLOSING` they have all that they need.
+        is_needed = record.training_round > 0 and record.phase in (Phase.COMMITTING, Phase.REDUCING)
+        if view.own is InputStatus.WITHHELD or (view.own is InputStatus.LOST and is_needed):
+            return LOST_RULE
+        work = Train(record.training_round, record.base)
+        if isinstance(outcome := self.done.get(work), Veto):
+            return outcome.rule
+        return FAILED_RULE if work in self.failed else None
 
     def _sitting_out(self, view: LedgerView) -> tuple[list[Work], Calls]:
         """Take part without this member's input. A second update would reuse masks, or spend privacy twice."""
@@ -196,7 +219,7 @@ class RoundPlan:
 
         That helps if leaves are missing whose owner has already reported its sum, and so cannot be reported late.
         """
-        if not may_relieve(record, job.aggregation, job.terms.minimum):
+        if job.exact or not may_relieve(record, job.aggregation, job.terms.minimum):
             return False
         return bool(self._unreachable(inputs) - waited_for(record) and stand_ins(record, self._org))
 
@@ -230,6 +253,9 @@ class RoundPlan:
             return []
         if isinstance(outcome, Corrupt):
             return [("unable-to-unmask", UnableToUnmask(job.id, record.training_round, ledger_reason(outcome.reason)))]
+        if isinstance(outcome, FinalState):
+            ending = Ending.WITHHELD if outcome.withheld else Ending.FINAL
+            return [("finish", Finish(job.id, record.training_round, outcome.model, ending))]
         # If this member starts the next round now, that round's machine reports the model.
         if not isinstance(outcome, bytes) or follows(self._org, job, Digest(outcome)) is not None:
             return []
@@ -263,6 +289,8 @@ class RoundPlan:
         )
 
     def _complaints(self, job: JobView, record: Record, works: list[Work]) -> Calls:
+        if job.exact:
+            return []
         reported = {complaint.member for complaint in record.missing if complaint.by == self._org}
         return [
             ("missing", Missing(job.id, record.training_round, record.attempt, owner))

@@ -21,7 +21,8 @@ class CheckInput:
 class Train:
     """Train locally, starting from the model `base`. Outcome: `TrainOutcome`.
 
-    Round 0 computes data statistics instead. The extra round after the last one only evaluates the model.
+    Round 0 computes data statistics instead. The extra round after the last one only evaluates the model. In an
+    exact job the outcome may be a `Veto`.
     """
 
     training_round: int
@@ -89,7 +90,8 @@ class Unmask:
 class MakeModel:
     """Compute the new model from the sums of all ranges and write it to disk. Outcome: the model's digest.
 
-    In a secure job, the outcome is `Corrupt` if the unmasked sum is out of range.
+    In a secure job, the outcome is `Corrupt` if the unmasked sum is out of range. In an exact job, it is
+    `FinalState` if the job ends with this state.
     """
 
     training_round: int
@@ -138,7 +140,24 @@ class Corrupt:
     reason: str
 
 
-WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | Digest | None
+@dataclass(frozen=True, slots=True)
+class FinalState:
+    """The outcome of `MakeModel` with which an exact job ends."""
+
+    model: Digest
+    withheld: bool = False
+    """Whether the state holds a disclosure rule instead of a result."""
+
+
+@dataclass(frozen=True, slots=True)
+class Veto:
+    """An outcome of `Train` in an exact job: this member must not contribute, and so leaves the job."""
+
+    rule: str
+    """Published on the ledger: at most 40 characters of a-z and '-'."""
+
+
+WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | FinalState | Veto | Digest | None
 
 # Inputs.
 

@@ -13,6 +13,7 @@ from node.ledger.contracts.resources import RESOURCES
 from node.ledger.contracts.rules import RULES
 from node.ledger.contracts.schemas import SCHEMAS
 from node.ledger.contracts.sharing import SHARING
+from node.ledger.contracts.studies import STUDIES
 from node.ledger.contracts.tasks import TASKS
 from node.ledger.contracts.training import TRAINING
 
@@ -29,6 +30,7 @@ CONTRACTS: Mapping[str, Contract] = {
         RULES,
         SCHEMAS,
         SHARING,
+        STUDIES,
         TASKS,
         TRAINING,
     )

@@ -4,7 +4,7 @@ The contract takes the place of the FedAvg server as coordinator. It stores only
 `proposals`, `jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `options` the named terms,
 `phases` the state machine of a round, `quorums` the voting thresholds, and `model_selection` the choice of the best
 model and early stopping. `waiting`, `verified_reduction` and `refunds` have the additional rules of secure, robust and
-private jobs.
+private jobs, `exact` those of exact jobs, and `queries` those of the exact jobs that belong to a study.
 
 ===========================  =================================================
 key                          value
@@ -26,8 +26,12 @@ key                          value
 ``start-with/<job>``         `StartWith`; only for jobs that may start early
 ``terms/<job>``              `NamedTerms`; only for jobs from `propose-job`
 ``spent-rounds/<job>``       `SpentRounds`; only for private jobs, from protocol version 3
-``listed/all/...``           jobs, newest first: `Context.enlist`
-``listed/of-<org>/...``      jobs that started with this participant
+``finished/<job>``           `Finished`; only for exact jobs that members end with `finish`
+``query/<job>``              `QueryApprovals`; only for queries
+``asked/<org>``              `OpenQueries` of this analyst
+``listed/all/...``           jobs except queries, newest first: `Context.enlist`
+``listed/of-<org>/...``      jobs except queries that started with this participant
+``listed/queries-of-<org>``  queries with this participant
 ===========================  =================================================
 """
 
@@ -46,7 +50,17 @@ from node.ledger.contracts.training.early_start import (
     start,
     why_not_early_start,
 )
+from node.ledger.contracts.training.exact import exact_options, finish
+from node.ledger.contracts.training.exact_types import (
+    EXACT_SINCE,
+    OPEN_QUERIES_MAX,
+    QUERY_WAIT_MS,
+    Ending,
+    EndQuery,
+    Finish,
+)
 from node.ledger.contracts.training.jobs import (
+    approval_companions,
     approve,
     present,
     propose,
@@ -61,6 +75,7 @@ from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE, JobOptions
 from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.proposals import aggregation_terms, propose_job
 from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
+from node.ledger.contracts.training.queries import end_query
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
 from node.ledger.contracts.training.ranges import RangeSum, by_span, may_relieve, plan_ranges, sums_of, why_not_leaves
 from node.ledger.contracts.training.refunds import REFUNDS_SINCE
@@ -76,18 +91,27 @@ from node.ledger.contracts.training.rounds import (
     stop,
     unable,
 )
-from node.ledger.contracts.training.secure import approve_secure, commit_masked, masked_companions, unable_to_unmask
+from node.ledger.contracts.training.secure import (
+    approve_secure,
+    commit_masked,
+    masked_companions,
+    secure_approval_companions,
+    unable_to_unmask,
+)
 from node.ledger.contracts.training.store import (
     CONTRACT,
     JobView,
     awaited,
     changed_jobs,
+    is_query,
     job,
     job_ids_of,
     jobs_in,
     jobs_of,
     metrics_of,
     newest_jobs,
+    open_queries,
+    queries_of,
     training_round,
     training_rounds,
 )
@@ -168,8 +192,8 @@ TRAINING = Contract(
         "propose-with-early-start": Method(EarlyStartTerms, propose_with_early_start, since=EARLY_START_SINCE),
         "start": Method(Start, start, since=EARLY_START_SINCE),
         "withdraw": Method(Withdraw, withdraw),
-        "approve": Method(Approve, approve),
-        "approve-secure": Method(ApproveSecure, approve_secure, since=AGGREGATION_SINCE),
+        "approve": Method(Approve, approve, approval_companions),
+        "approve-secure": Method(ApproveSecure, approve_secure, secure_approval_companions, since=AGGREGATION_SINCE),
         "refuse": Method(Refuse, refuse),
         "present": Method(Present, present),
         "leave": Method(Leave, leave),
@@ -185,9 +209,11 @@ TRAINING = Contract(
         "unable-to-unmask": Method(UnableToUnmask, unable_to_unmask, since=AGGREGATION_SINCE),
         "reduced": Method(Reduced, reduced, companions),
         "have": Method(Have, have, companions),
+        "finish": Method(Finish, finish, companions, since=EXACT_SINCE),
         "stop": Method(Stop, stop),
+        "end-query": Method(EndQuery, end_query, since=EXACT_SINCE),
     },
-    ids={"job": "job/"},
+    ids={"job": "job/", "query": "query/"},
     examples=_examples,
 )
 
@@ -197,9 +223,12 @@ __all__ = [
     "DEADLINE_MS_MAX",
     "DEADLINE_MS_MIN",
     "EARLY_START_SINCE",
+    "EXACT_SINCE",
     "LEAF_VALUES_MAX",
+    "OPEN_QUERIES_MAX",
     "PARTICIPANTS_MAX",
     "PROPOSE_JOB_SINCE",
+    "QUERY_WAIT_MS",
     "REASON_CHARACTERS_MAX",
     "REFUNDS_SINCE",
     "ROUNDS_MAX",
@@ -217,8 +246,11 @@ __all__ = [
     "Complaint",
     "EarlyCommit",
     "EarlyStartTerms",
+    "EndQuery",
+    "Ending",
     "EvaluatedCommit",
     "FalseSum",
+    "Finish",
     "Have",
     "HaveBy",
     "JobEvent",
@@ -261,6 +293,8 @@ __all__ = [
     "by_span",
     "changed_jobs",
     "decisive_reports",
+    "exact_options",
+    "is_query",
     "job",
     "job_ids_of",
     "jobs_in",
@@ -271,7 +305,9 @@ __all__ = [
     "named_terms",
     "newest_jobs",
     "next_round",
+    "open_queries",
     "plan_ranges",
+    "queries_of",
     "quorum",
     "round_quorum",
     "stand_ins",

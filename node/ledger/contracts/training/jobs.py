@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
-from node.ledger.contracts.contract import Context, Rejected, is_text
+from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.data_rights import charge_budgets, check_used, refund_budgets
 from node.ledger.contracts.training.open_round import load_open
 from node.ledger.contracts.training.phases import open_round, readmit
@@ -13,7 +13,11 @@ from node.ledger.contracts.training.store import (
     aggregation_key,
     aggregation_of,
     emit,
+    expected_approvals,
+    forget_query,
     holds_out_key,
+    is_exact,
+    is_query,
     job_key,
     leaves_key,
     patience_key,
@@ -67,7 +71,8 @@ def propose(context: Context, terms: JobTerms) -> None:
     id_ = context.transaction
     context.store(proposed_key(id_), Proposed(terms, context.org, context.height, context.time_ms))
     context.store(job_key(id_), Job(JobState.PROPOSED, "", (), (), context.height, 0, (), (), None, 0, None))
-    context.enlist("all", id_.hex())
+    if not is_query(context, id_):
+        context.enlist("all", id_.hex())
     emit(context, "proposed", id_, 0, terms.name)
 
 
@@ -153,11 +158,14 @@ def accept_approval(context: Context, call: Approve) -> None:
     proposed, job = _proposed_for(context, call.job)
     if any(approval.org == context.org for approval in job.approvals):
         raise Rejected("already", "you have approved this job; it starts when all participants have")
-    if not 1 <= call.rows <= ROWS_MAX:
+    if not (0 if is_exact(context, call.job) else 1) <= call.rows <= ROWS_MAX:
         raise Rejected("bad-rows", f"a data set has 1 to {ROWS_MAX} training rows")
+    approval = Approval(context.org, call.data, call.rows, call.used)
+    if (expected := expected_approvals(context, call.job)) and approval not in expected:
+        raise Rejected("other-data", "approve a query with the data of your study approval, or as an analyst with none")
     check_used(context, call.used, proposed.terms.purpose)
     charge_budgets(context, call.job, call.used)
-    job = replace(job, approvals=(*job.approvals, Approval(context.org, call.data, call.rows, call.used)))
+    job = replace(job, approvals=(*job.approvals, approval))
     emit(context, "approved", call.job, 0, context.org)
     if len(job.approvals) < len(proposed.terms.participants):
         context.store(job_key(call.job), job)
@@ -165,14 +173,23 @@ def accept_approval(context: Context, call: Approve) -> None:
     begin(context, call.job, proposed.terms, job)
 
 
+def approval_companions(view: View, call: Approve) -> frozenset[OrgId]:
+    """Members expected to approve soon. Daemons approve queries by themselves, and people all other jobs."""
+    job = view.load(Job, job_key(call.job))
+    if job is None or job.state is not JobState.PROPOSED:
+        return frozenset()
+    return frozenset(approval.org for approval in expected_approvals(view, call.job) if approval not in job.approvals)
+
+
 def begin(context: Context, id_: Digest, terms: JobTerms, job: Job) -> None:
     """Fix the weights and open training round 0 of a job that all of `terms.participants` have approved."""
     ordered = tuple(sorted(job.approvals, key=lambda approval: approval.org))
-    weights = weights_of([approval.rows for approval in ordered], terms.weight_cap_permille)
+    rows = [approval.rows for approval in ordered]
+    weights = (1,) * len(rows) if is_exact(context, id_) else weights_of(rows, terms.weight_cap_permille)
     job = replace(
         job, state=JobState.PREPARING, approvals=ordered, weights=weights, started=context.height, training_round=0
     )
-    for org in terms.participants:
+    for org in () if is_query(context, id_) else terms.participants:
         context.enlist(f"of-{org}", id_.hex())
     open_round(context, id_, terms, job)
 
@@ -185,6 +202,7 @@ def refuse(context: Context, call: Refuse) -> None:
     reason = f"{context.org} refused: {call.why}" if call.why else f"{context.org} refused"
     context.store(job_key(call.job), replace(job, state=JobState.REFUSED, reason=reason))
     emit(context, "refused", call.job, 0, reason)
+    forget_query(context, call.job)
     refund_budgets(context, call.job, job)
 
 
@@ -197,6 +215,7 @@ def withdraw(context: Context, call: Withdraw) -> None:
         raise Rejected("wrong-state", f"the job is {job.state.name.lower()}; only a proposed job can be withdrawn")
     context.store(job_key(call.job), replace(job, state=JobState.WITHDRAWN, reason="withdrawn by its proposer"))
     emit(context, "withdrawn", call.job, 0)
+    forget_query(context, call.job)
     refund_budgets(context, call.job, job)
 
 

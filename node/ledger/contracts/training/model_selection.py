@@ -14,6 +14,7 @@ from node.ledger.contracts.training.store import (
     emit,
     gain_key,
     holds_out_key,
+    is_exact,
     metrics_key,
     patience_key,
 )
@@ -38,6 +39,8 @@ def check_metric(context: Context, id_: Digest, steps: int) -> None:
     """Raise `Rejected` if the metric is out of range, or the job publishes none."""
     if aggregation_of(context, id_).privacy_cost is not None:
         raise Rejected("private-job", "a private job publishes no metrics: they are computed without noise")
+    if is_exact(context, id_):
+        raise Rejected("exact-job", "an exact job publishes no metrics; commit without one")
     if not (0 <= steps <= STEPS or (context.protocol >= 2 and steps in LOG_STEPS)):
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 

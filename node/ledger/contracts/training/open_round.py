@@ -6,7 +6,15 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.refunds import refund_unused_rounds
-from node.ledger.contracts.training.store import aggregation_of, emit, job_key, proposed_key, round_key
+from node.ledger.contracts.training.store import (
+    aggregation_of,
+    emit,
+    forget_query,
+    is_exact,
+    job_key,
+    proposed_key,
+    round_key,
+)
 from node.ledger.contracts.training.types import (
     AggregationRecord,
     Job,
@@ -49,6 +57,11 @@ class OpenRound:
     def aggregation(self) -> Aggregation:
         """The job's aggregation terms."""
         return self.protection.aggregation
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the job is exact, so that every round needs all participants."""
+        return is_exact(self.context, self.id)
 
     @property
     def remaining(self) -> list[OrgId]:
@@ -145,12 +158,14 @@ def mark_done(context: Context, id_: Digest, terms: JobTerms, job: Job, number: 
     """Mark the job as done, with the model of round `number` as its last."""
     assert job.model is not None, "a closed training round has a model"
     emit(context, "done", id_, number, job.model.hex())
+    forget_query(context, id_)
     refund_unused_rounds(context, id_, terms, job)
     return replace(job, state=JobState.DONE, training_round=number)
 
 
 def mark_failed(context: Context, id_: Digest, terms: JobTerms, job: Job, number: int, reason: str) -> Job:
-    """Mark the job as failed in round `number`. A job that has started ends only here or in `mark_done`."""
+    """Mark the job as failed in round `number`. A started training job ends only here or in `mark_done`."""
     emit(context, "failed", id_, number, reason)
+    forget_query(context, id_)
     refund_unused_rounds(context, id_, terms, job)
     return replace(job, state=JobState.FAILED, reason=reason)

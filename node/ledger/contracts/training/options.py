@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import get_type_hints
 
 from node.base.codec import DecodeError, decode, encode
+from node.base.types import Digest
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.types import LEAF_VALUES, JobTerms
@@ -26,6 +27,8 @@ class JobOptions:
     """The terms that a job may have besides its `JobTerms`. Each field's name is the term's name on the ledger."""
 
     aggregation: Aggregation = field(default_factory=Aggregation)
+    exact: bool = False
+    """Whether rounds sum integers over all participants, and close unanimously: see `exact`."""
     holds_out: bool = False
     """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
     leaf_values_max: int = LEAF_VALUES
@@ -36,6 +39,8 @@ class JobOptions:
     """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
     start_with: int | None = None
     """The number of approvals with which the proposer may start the job; None if it needs all."""
+    study: Digest | None = None
+    """The study of which the job is a query. Only `studies.ask` sets it."""
 
 
 @dataclass(frozen=True, slots=True)

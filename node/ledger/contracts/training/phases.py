@@ -17,6 +17,7 @@ Rules:
 - The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum. Secure, robust and
   private jobs wait for members instead: see `waiting`.
 - If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one.
+- Exact jobs drop nobody, and close every round unanimously: see `exact`.
 """
 
 from dataclasses import replace
@@ -25,6 +26,7 @@ from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.data_rights import leave_out
+from node.ledger.contracts.training.exact_types import Finished
 from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
 from node.ledger.contracts.training.open_round import (
     OpenRound,
@@ -42,6 +44,8 @@ from node.ledger.contracts.training.store import (
     aggregation_of,
     early_key,
     emit,
+    finished_key,
+    is_exact,
     job_key,
     leaf_values_max,
     round_key,
@@ -67,6 +71,8 @@ from node.ledger.contracts.training.verified_reduction import assign_signers
 from node.ledger.contracts.training.waiting import fail_if_result_is_lost, fail_if_too_few, join_cohort, regroup
 from node.ledger.contracts.training.weights import relieve, without
 
+ENDINGS_DIFFER = "the members disagree on whether and how the job ends"
+
 
 def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponent: int | None = None) -> None:
     """Open training round `job.training_round` for all participants that are not absent, and store both records.
@@ -84,6 +90,10 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
             return
         left = "1 member is" if count == 1 else f"{count} members are"
         reason = f"{left} left and the job asks for {terms.minimum}"
+        if is_exact(context, id_):
+            why = {left.org: left.why for left in job.left_out}
+            gone = next(org for org in terms.participants if org not in remaining)
+            reason = f"{gone} can no longer take part: {why.get(gone, 'it left the network')}"
         context.store(job_key(id_), mark_failed(context, id_, terms, job, job.training_round, reason))
         return
     used = terms.exponent if exponent is None else exponent
@@ -367,11 +377,16 @@ def exponent_after(round_: TrainingRound, aggregation: Aggregation) -> int:
 def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     """Close the training round with its model; open the next one, or end the job."""
     number = open_.round.training_round
+    finished = open_.context.load(Finished, finished_key(open_.id))
+    if finished is not None and len(finished.orgs) < len(open_.terms.participants):
+        open_.fail(ENDINGS_DIFFER)
+        open_.save()
+        return
     open_.round = replace(open_.round, model=model)
     open_.move(Phase.CLOSED)
     open_.job = replace(open_.job, model=model)
     emit(open_.context, "closed", open_.id, number, model.hex())
-    if number == open_.terms.rounds and not is_evaluated(open_.context, open_.id):
+    if finished is not None or (number == open_.terms.rounds and not is_evaluated(open_.context, open_.id)):
         open_.job = mark_done(open_.context, open_.id, open_.terms, open_.job, number)
         open_.save()
         return

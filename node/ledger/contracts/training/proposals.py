@@ -1,7 +1,8 @@
 """`propose-job`, which replaces the `propose*` methods from protocol version 3 on. They remain for older clients."""
 
-from node.ledger.contracts.contract import Context
+from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_with_early_start
+from node.ledger.contracts.training.exact import propose_exact
 from node.ledger.contracts.training.jobs import propose_with_aggregation
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, ProposeJob, parse_options
 from node.ledger.contracts.training.store import named_terms_key
@@ -15,7 +16,11 @@ def propose_job(context: Context, call: ProposeJob) -> None:
     """
     options = parse_options(call.named, context.protocol)
     proposal = aggregation_terms(call.terms, options)
-    if options.start_with is None:
+    if options.study is not None:
+        raise Rejected("bad-terms", "a job cannot name a study; ask a query with `studies.ask`")
+    if options.exact:
+        propose_exact(context, call.terms, options)
+    elif options.start_with is None:
         propose_with_aggregation(context, proposal)
     else:
         propose_with_early_start(context, EarlyStartTerms(proposal, options.start_with))

@@ -16,8 +16,10 @@ TWO_OF_THREE_SINCE = 2
 Report = Complaint | PreparedBy | HaveBy
 
 
-def round_quorum(record: TrainingRound, terms: JobTerms, protocol: int) -> int:
-    """More than two thirds of the cohort, or two of three if the job can continue with two."""
+def round_quorum(record: TrainingRound, terms: JobTerms, protocol: int, *, exact: bool = False) -> int:
+    """More than two thirds of the cohort, or two of three if the job can continue with two. All in an exact job."""
+    if exact:
+        return len(terms.participants)
     if protocol >= TWO_OF_THREE_SINCE and len(record.cohort) == 3 and terms.minimum <= 2:
         return 2
     return quorum(len(record.cohort))

@@ -3,11 +3,13 @@
 There is no leader: a phase ends when enough members of the cohort have reported, so any one of them may fail.
 """
 
+import re
 from collections import Counter
 from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
+from node.ledger.contracts.training.exact_types import Finish
 from node.ledger.contracts.training.open_round import OpenRound, awaited_in, load_open, load_reported
 from node.ledger.contracts.training.phases import (
     close_round,
@@ -25,6 +27,7 @@ from node.ledger.contracts.training.ranges import may_relieve
 from node.ledger.contracts.training.store import (
     early_key,
     emit,
+    is_query,
     proposed_key,
     training_round,
 )
@@ -54,6 +57,9 @@ from node.ledger.contracts.training.types import (
 )
 from node.ledger.contracts.training.verified_reduction import assign_signers, sign
 
+_RULE = re.compile("[a-z-]{0,40}")
+"""The reason for leaving an exact job. It has no room for a count or a value."""
+
 
 def stop(context: Context, call: Stop) -> None:
     """End a job as its proposer. The best model so far is its result."""
@@ -61,6 +67,8 @@ def stop(context: Context, call: Stop) -> None:
     open_ = load_open(context, call.job)
     if proposed is None or context.org != proposed.proposer:
         raise Rejected("not-proposer", "only the member that proposed the job stops it")
+    if is_query(context, call.job):
+        raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
     if open_.round.training_round > 1:
         open_.end()
         open_.job = replace(open_.job, reason="stopped by its proposer")
@@ -75,6 +83,11 @@ def late(context: Context, call: Late) -> None:
     One report is enough if the member reports itself, or no longer belongs to the network.
     """
     open_ = load_reported(context, call.job, call.training_round, call.phase, call.attempt)
+    if open_.is_exact and _has_departed(open_, call.member):
+        open_.fail(f"{call.member} left the network")
+        open_.save()
+        return
+    _require_droppable(open_)
     if open_.protection.waits and _has_departed(open_, call.member):
         remove_for_good(open_, call.member, "it left the network")
         open_.save()
@@ -99,6 +112,19 @@ def late(context: Context, call: Late) -> None:
     open_.save()
 
 
+def _require_droppable(open_: OpenRound) -> None:
+    if open_.is_exact:
+        raise Rejected("exact-job", "an exact job waits for all its participants; to end it, leave it")
+
+
+def _leave_exact(open_: OpenRound, rule: str) -> None:
+    if not _RULE.fullmatch(rule):
+        raise Rejected("bad-reason", "name only the rule, in at most 40 characters of a-z and '-'")
+    open_.exclude(open_.context.org, rule)
+    open_.fail(f"{open_.context.org} left: {rule}".removesuffix(": "))
+    open_.save()
+
+
 def _has_departed(open_: OpenRound, member: OrgId) -> bool:
     """Whether a participant has left the network, and the job still counts on it."""
     if member not in open_.terms.participants or member in open_.context.members.keys:
@@ -113,6 +139,9 @@ def leave(context: Context, call: Leave) -> None:
         raise Rejected("not-participant", "the job's terms do not name you as a participant")
     if any(left.org == context.org for left in open_.job.left_out):
         raise Rejected("left-out", "you take no part in this job any more")
+    if open_.is_exact:
+        _leave_exact(open_, call.why)
+        return
     if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
     reason = f"it left: {call.why}" if call.why else "it left"
@@ -135,6 +164,7 @@ def missing(context: Context, call: Missing) -> None:
     Reports from more than a third of the cohort, which must include an honest member, drop it from the round.
     """
     open_ = load_reported(context, call.job, call.training_round, None, call.attempt)
+    _require_droppable(open_)
     if open_.round.phase not in (Phase.PREPARING, Phase.REDUCING) or call.member not in open_.round.candidates:
         raise Rejected("not-candidate", f"nothing of {call.member} is exchanged in this phase")
     if call.member == context.org:
@@ -154,6 +184,7 @@ def pass_on(context: Context, call: PassOn) -> None:
     `late` is not always enough for this: without the caller and the accused member, the rest may lack a quorum.
     """
     open_ = load_reported(context, call.job, call.training_round, Phase.REDUCING, call.attempt)
+    _require_droppable(open_)
     others = stand_ins(open_.round, context.org)
     if not others or not may_relieve(open_.round, open_.aggregation, open_.terms.minimum):
         raise Rejected("no-stand-in", "a range is passed on for missing leaves, to a member that misses none")
@@ -180,7 +211,7 @@ def unable(context: Context, call: Unable) -> None:
     open_ = load_reported(context, call.job, 0, Phase.PREPARING, call.attempt)
     if not is_text(call.why, REASON_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
-    if _report(open_, PreparedBy(context.org, ZERO_DIGEST, ZERO_DIGEST, 0)):
+    if _report(open_, PreparedBy(context.org, ZERO_DIGEST, ZERO_DIGEST, 0)) or open_.is_exact:
         open_.fail(f"the data cannot be prepared: {call.why}")
     open_.save()
 
@@ -255,7 +286,9 @@ def have(context: Context, call: Have) -> None:
     open_.save()
 
 
-def companions(view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepared | Reduced | Have) -> frozenset[OrgId]:
+def companions(
+    view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepared | Reduced | Have | Finish
+) -> frozenset[OrgId]:
     """Members expected to submit the same call soon, as all finish a phase at about the same time."""
     if isinstance(call, CommitFrom):
         closing = training_round(view, call.commit.job, call.commit.training_round - 1)
@@ -275,7 +308,7 @@ def companions(view: View, call: Commit | EvaluatedCommit | CommitFrom | Prepare
             return frozenset(round_.cohort) - {report.org for report in round_.prepared}
         case Reduced() if round_.phase is Phase.REDUCING:
             return frozenset(awaited_in(round_))
-        case Have() if round_.phase is Phase.CLOSING:
+        case Have() | Finish() if round_.phase is Phase.CLOSING:
             return frozenset(round_.cohort) - {report.org for report in round_.haves}
         case _:
             return frozenset()
@@ -289,7 +322,8 @@ def _add_complaint(complaints: tuple[Complaint, ...], new_complaint: Complaint) 
 
 def _quorum(open_: OpenRound) -> int:
     # However small the cohort of a robust job gets, its malicious members alone must not be a quorum.
-    return max(round_quorum(open_.round, open_.terms, open_.context.protocol), open_.aggregation.max_byzantine + 1)
+    needed = round_quorum(open_.round, open_.terms, open_.context.protocol, exact=open_.is_exact)
+    return max(needed, open_.aggregation.max_byzantine + 1)
 
 
 def _is_decisive(open_: OpenRound, report: Report) -> bool:

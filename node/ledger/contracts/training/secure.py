@@ -6,7 +6,7 @@ from node.base.crypto import is_exchange_key
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.commitments import accept_commitment
-from node.ledger.contracts.training.jobs import accept_approval
+from node.ledger.contracts.training.jobs import accept_approval, approval_companions
 from node.ledger.contracts.training.open_round import load_open, load_reported
 from node.ledger.contracts.training.protected_types import (
     ApproveSecure,
@@ -31,6 +31,11 @@ def approve_secure(context: Context, call: ApproveSecure) -> None:
     if not is_exchange_key(call.key):
         raise Rejected("bad-key", "the job key is not a valid X25519 public key")
     context.store(keys_key(id_), JobKeys((*job_keys(context, id_), JobKey(context.org, call.key))))
+
+
+def secure_approval_companions(view: View, call: ApproveSecure) -> frozenset[OrgId]:
+    """Members expected to approve soon."""
+    return approval_companions(view, call.approve)
 
 
 def commit_masked(context: Context, call: CommitMasked) -> None:

@@ -9,12 +9,22 @@ from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation
+from node.ledger.contracts.training.exact_types import (
+    EXACT_SINCE,
+    QUERY_WAIT_MS,
+    Ending,
+    Finished,
+    OpenQueries,
+    OpenQuery,
+    QueryApprovals,
+)
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
 from node.ledger.contracts.training.types import (
     LEAF_VALUES,
     AggregationRecord,
     Approval,
+    Approve,
     EarlyCommit,
     EarlyCommits,
     Job,
@@ -86,11 +96,38 @@ class JobView:
     """The number of approvals with which the proposer may start the job; None if it needs all."""
     options: JobOptions = field(default_factory=JobOptions)
     """All optional terms, whichever method proposed the job."""
+    proposed_ms: int = 0
+    ending: Ending | None = None
+    """What the last state of an exact job holds; None until the job is done."""
+    expected: tuple[Approval, ...] = ()
+    """The approvals that a query accepts, one per participant."""
+
+    @property
+    def exact(self) -> bool:
+        """Whether rounds sum integers over all participants, and close unanimously."""
+        return self.options.exact
+
+    @property
+    def study(self) -> Digest | None:
+        """The study of which the job is a query."""
+        return self.options.study
+
+    @property
+    def expires_ms(self) -> int | None:
+        """The block time from which any participant may end an open query; None for other jobs."""
+        if self.study is None or not (self.active or self.state is JobState.PROPOSED):
+            return None
+        return QUERY_WAIT_MS + (self.proposed_ms if self.current is None else self.current.opened_ms)
+
+    def approval_for(self, org: OrgId) -> Approve:
+        """The only approval that a query accepts from `org`. Raises `KeyError` for a non-participant."""
+        approval = {approval.org: approval for approval in self.expected}[org]
+        return Approve(self.id, approval.data, approval.rows, approval.used)
 
     @property
     def waits(self) -> bool:
         """Whether a round with too few members waits for more. Otherwise the job fails."""
-        return AggregationRecord(self.aggregation, self.privacy_cost).waits
+        return self.exact or AggregationRecord(self.aggregation, self.privacy_cost).waits
 
     @property
     def shortfall(self) -> int:
@@ -194,10 +231,51 @@ def job_ids_of(view: View, org: OrgId) -> list[Digest]:
 
 
 def jobs_in(view: View, *states: JobState) -> list[JobView]:
-    """All jobs that are in one of these states."""
+    """All jobs that are in one of these states, except queries."""
     keys = [key for key, value in view.scan("job/") if decode(Job, value).state in states]
-    jobs = (job(view, Digest(bytes.fromhex(key.removeprefix("job/")))) for key in keys)
+    ids = (Digest(bytes.fromhex(key.removeprefix("job/"))) for key in keys)
+    jobs = (job(view, id_) for id_ in ids if not is_query(view, id_))
     return [job_view for job_view in jobs if job_view is not None]
+
+
+def queries_of(view: View, org: OrgId, count: int | None = None) -> list[JobView]:
+    """The `count` newest queries with this participant, newest first; None returns all."""
+    return _listed(view, f"queries-of-{org}", count)
+
+
+def open_queries(view: View) -> list[JobView]:
+    """All queries that are proposed or running, oldest first."""
+    asked = (query for _, value in view.scan("asked/") for query in decode(OpenQueries, value).queries)
+    jobs = (job(view, query.job) for query in asked)
+    return sorted((job_view for job_view in jobs if job_view is not None), key=lambda job_view: job_view.proposed)
+
+
+def asked_by(view: View, org: OrgId) -> tuple[OpenQuery, ...]:
+    """An analyst's open queries, oldest first."""
+    return (view.load(OpenQueries, asked_key(org)) or OpenQueries(())).queries
+
+
+def forget_query(context: Context, id_: Digest) -> None:
+    """If a job that ends is a query, remove it from its analyst's open ones."""
+    if is_query(context, id_) and (proposed := context.load(Proposed, proposed_key(id_))) is not None:
+        others = tuple(query for query in asked_by(context, proposed.proposer) if query.job != id_)
+        context.store(asked_key(proposed.proposer), OpenQueries(others))
+
+
+def is_query(view: View, id_: Digest) -> bool:
+    """Whether a job is a query of a study."""
+    return view.get(query_key(id_)) is not None
+
+
+def is_exact(view: View, id_: Digest) -> bool:
+    """Whether a job is exact."""
+    stored = view.load(NamedTerms, named_terms_key(id_)) if view.protocol >= EXACT_SINCE else None
+    return stored is not None and parse_options(stored.named, view.protocol).exact
+
+
+def expected_approvals(view: View, id_: Digest) -> tuple[Approval, ...]:
+    """The approvals that a query accepts; empty for other jobs."""
+    return (view.load(QueryApprovals, query_key(id_)) or QueryApprovals(())).approvals
 
 
 def _listed(view: View, name: str, count: int | None) -> list[JobView]:
@@ -206,7 +284,7 @@ def _listed(view: View, name: str, count: int | None) -> list[JobView]:
 
 
 def changed_jobs(writes: Writes) -> frozenset[Digest]:
-    """The jobs that a block changes."""
+    """The jobs that a block changes, including queries."""
     split_keys = (key.split(b"/") for key, _ in writes.state if key.startswith(_CHANGING))
     return frozenset(Digest(bytes.fromhex(segments[2].decode())) for segments in split_keys)
 
@@ -260,7 +338,15 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         false_sums=false_sums(view, id_) if options.aggregation.is_robust else (),
         start_with=options.start_with,
         options=options,
+        proposed_ms=proposed.time_ms,
+        ending=_ending(view, id_) if options.exact and record.state is JobState.DONE else None,
+        expected=() if options.study is None else expected_approvals(view, id_),
     )
+
+
+def _ending(view: View, id_: Digest) -> Ending:
+    finished = view.load(Finished, finished_key(id_))
+    return Ending.FINAL if finished is None else finished.ending
 
 
 def options_of(view: View, id_: Digest) -> JobOptions:
@@ -398,6 +484,21 @@ def named_terms_key(id_: Digest) -> str:
 def spent_rounds_key(id_: Digest) -> str:
     """The key of a private job's `SpentRounds`."""
     return f"spent-rounds/{id_.hex()}"
+
+
+def finished_key(id_: Digest) -> str:
+    """The key of an exact job's `Finished`."""
+    return f"finished/{id_.hex()}"
+
+
+def query_key(id_: Digest) -> str:
+    """The key of a query's `QueryApprovals`."""
+    return f"query/{id_.hex()}"
+
+
+def asked_key(org: OrgId) -> str:
+    """The key of an analyst's `OpenQueries`."""
+    return f"asked/{org}"
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:

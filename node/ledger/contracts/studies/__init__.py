@@ -1,0 +1,110 @@
+"""Studies: statistical analysis plans that each data owner approves once, and in which analysts then ask queries.
+
+A query is an exact job of the `training` contract. Its participants are always all owners and the analyst, because the
+same query with and without an owner would reveal that owner's sums. So a withdrawal ends the study, and the others
+continue only by approving an amendment.
+
+==============================  ====================================================
+key                             value
+==============================  ====================================================
+``study/<id>``                  `Study`: terms, state, who approved, queries so far
+``plan/<id>``                   the plan's bytes
+``approval/<id>/<org>``         `Approval`
+``listed/all/...``              studies, newest first: `Context.enlist`
+``listed/of-<org>/...``         studies with this proposer, owner or analyst
+``listed/queries-<id>/...``     a study's queries
+==============================  ====================================================
+
+Refusals: already, bad-analysts, bad-expiry, bad-incomplete, bad-kinds, bad-name, bad-owners, bad-plan, bad-purpose,
+bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis, not-analyst,
+not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted, purpose-outside,
+quota-spent, superseded, too-many-amendments, too-many-queries, unknown-data, unknown-study.
+"""
+
+from dataclasses import replace
+
+from node.base.types import ZERO_DIGEST, OrgId
+from node.ledger.contracts import training
+from node.ledger.contracts.agreements import TERM_MS_MAX
+from node.ledger.contracts.contract import Call, Contract, Examples, Method
+from node.ledger.contracts.studies.methods import approve, ask, propose, refuse, withdraw
+from node.ledger.contracts.studies.store import (
+    CONTRACT,
+    StudyView,
+    changed_studies,
+    newest_studies,
+    queries,
+    studies_of,
+    study,
+)
+from node.ledger.contracts.studies.types import (
+    PLAN_BYTES_MAX,
+    QUOTA_MAX,
+    STUDIES_SINCE,
+    Approval,
+    Approve,
+    Ask,
+    Refuse,
+    StudyEvent,
+    StudyState,
+    StudyTerms,
+    Withdraw,
+)
+from node.ledger.contracts.studies.validation import why_not_amended, why_not_asked, why_not_terms, why_not_used
+
+
+def _examples() -> Examples:
+    owners = tuple(map(OrgId, ("ada", "bob")))
+    terms = StudyTerms("heart", "a", owners, (OrgId("cid"),), ("count",), 10, TERM_MS_MAX, b"{}")
+    id_ = yield Call("cid", "propose", terms)
+    for org in owners:
+        yield Call(org, "approve", Approve(id_, ZERO_DIGEST, 10, (), ("age",)))
+    query = yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
+    yield Call("cid", "end-query", training.EndQuery(query), training.TRAINING)
+    yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
+    refused = yield Call("ada", "propose", replace(terms, amends=id_))
+    yield Call("bob", "refuse", Refuse(refused, "no"))
+    amendment = yield Call("ada", "propose", replace(terms, amends=refused))
+    yield Call("ada", "approve", Approve(amendment, ZERO_DIGEST, 10))
+    ended = yield Call("dot", "propose", terms)
+    yield Call("ada", "withdraw", Withdraw(ended, ""))
+
+
+STUDIES = Contract(
+    CONTRACT,
+    {
+        "propose": Method(StudyTerms, propose, since=STUDIES_SINCE),
+        "approve": Method(Approve, approve, since=STUDIES_SINCE),
+        "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
+        "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
+        "ask": Method(Ask, ask, since=STUDIES_SINCE),
+    },
+    ids={"study": "study/"},
+    examples=_examples,
+)
+
+__all__ = [
+    "CONTRACT",
+    "PLAN_BYTES_MAX",
+    "QUOTA_MAX",
+    "STUDIES",
+    "STUDIES_SINCE",
+    "Approval",
+    "Approve",
+    "Ask",
+    "Refuse",
+    "StudyEvent",
+    "StudyState",
+    "StudyTerms",
+    "StudyView",
+    "Withdraw",
+    "changed_studies",
+    "newest_studies",
+    "queries",
+    "studies_of",
+    "study",
+    "why_not_amended",
+    "why_not_asked",
+    "why_not_terms",
+    "why_not_used",
+]

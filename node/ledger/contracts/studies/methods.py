@@ -1,0 +1,164 @@
+"""Contract methods to propose, approve, refuse and withdraw a study, and to ask a query."""
+
+from dataclasses import replace
+
+from node.base.codec import encode
+from node.base.types import Digest
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import Context, Rejected, require_reason
+from node.ledger.contracts.studies.store import ancestors, approval_key, approvals, plan_key, study_key
+from node.ledger.contracts.studies.types import (
+    COLUMN_CHARACTERS_MAX,
+    INCOMPLETE_MAX,
+    Approval,
+    Approve,
+    Ask,
+    Refuse,
+    Study,
+    StudyEvent,
+    StudyState,
+    StudyTerms,
+    Withdraw,
+)
+from node.ledger.contracts.studies.validation import (
+    UNKNOWN_STUDY,
+    is_names,
+    why_not_amended,
+    why_not_asked,
+    why_not_open,
+    why_not_terms,
+    why_not_used,
+)
+from node.ledger.contracts.training.data_rights import CHARGED_MAX, PERMISSION_CHECK_STEPS, check_used
+from node.ledger.contracts.training.queries import end_queries, open_query
+from node.ledger.contracts.training.types import ROWS_MAX
+
+RECORD_STEPS = 1_000
+"""Steps charged for reading an earlier study or an approval."""
+
+
+def propose(context: Context, terms: StudyTerms) -> None:
+    """Propose a study or an amendment. The proposer need not be an owner or an analyst."""
+    id_, members = context.transaction, context.members.keys
+    if context.org not in members:
+        raise Rejected("not-member", "Only a member of the network can propose a study.")
+    if refusal := why_not_terms(terms, members, time_ms=context.time_ms):
+        raise Rejected(*refusal)
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(ancestors(context, terms)))
+    if refusal := why_not_amended(context, terms, context.org, members):
+        raise Rejected(*refusal)
+    context.store(study_key(id_), Study(replace(terms, plan=b""), context.org, context.height, context.time_ms))
+    context.put(plan_key(id_), terms.plan)
+    context.enlist("all", id_.hex())
+    for org in sorted({context.org, *terms.owners, *terms.analysts}):
+        context.enlist(f"of-{org}", id_.hex())
+    _emit(context, "proposed", id_, terms.name)
+
+
+def approve(context: Context, call: Approve) -> None:
+    """Approve a study as an owner. The last approval activates it, and supersedes the studies that it amends."""
+    record = _load_unanswered(context, call.study)
+    if not 1 <= call.rows <= ROWS_MAX:
+        raise Rejected("bad-rows", f"Approve with a data set of 1 to {ROWS_MAX} rows.")
+    if not is_names(call.incomplete, INCOMPLETE_MAX, COLUMN_CHARACTERS_MAX):
+        raise Rejected(
+            "bad-incomplete", f"List at most {INCOMPLETE_MAX} incomplete columns, each once, in ascending order."
+        )
+    purpose = record.terms.purpose
+    check_used(context, call.used, purpose)
+    if refusal := why_not_used(context.ledger, call.used, context.org, purpose, time_ms=context.time_ms):
+        raise Rejected(*refusal)
+    approval = Approval(context.org, call.data, call.rows, call.used, call.incomplete)
+    context.store(approval_key(call.study, context.org), approval)
+    record = replace(record, approved=tuple(sorted((*record.approved, context.org))))
+    _emit(context, "approved", call.study, context.org)
+    if record.approved == record.terms.owners:
+        record = replace(record, state=StudyState.ACTIVE)
+        _emit(context, "active", call.study, record.terms.name)
+        _supersede(context, call.study, record.terms)
+    context.store(study_key(call.study), record)
+
+
+def _supersede(context: Context, successor: Digest, terms: StudyTerms) -> None:
+    """Replace all earlier studies: an amendment may correct another that was never approved."""
+    earlier = ancestors(context, terms)
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(earlier))
+    for id_, record in earlier.items():
+        if record.is_open:
+            superseded = replace(record, state=StudyState.SUPERSEDED, successor=successor)
+            _end(context, id_, superseded, f"amended by study {successor.hex()[:8]}")
+        elif record.successor is None:
+            context.store(study_key(id_), replace(record, successor=successor))
+
+
+def refuse(context: Context, call: Refuse) -> None:
+    """Refuse a proposed study as an owner, which ends it."""
+    record = _load_unanswered(context, call.study)
+    require_reason(call.why)
+    refused = replace(record, state=StudyState.REFUSED, ended_by=context.org)
+    _end(context, call.study, refused, f"{context.org} refused: {call.why}".removesuffix(": "))
+
+
+def withdraw(context: Context, call: Withdraw) -> None:
+    """End a study as an owner or its proposer.
+
+    The other owners never continue by themselves: the same query with and without an owner would reveal its sums.
+    """
+    record = _load(context, call.study)
+    if context.org not in (record.proposer, *record.terms.owners):
+        raise Rejected("not-owner", f"Only a data owner or {record.proposer}, who proposed it, can end this study.")
+    # An expired study may still have open queries.
+    if not record.is_open and (refusal := why_not_open(call.study, record, time_ms=context.time_ms)):
+        raise Rejected(*refusal)
+    require_reason(call.why)
+    withdrawn = replace(record, state=StudyState.WITHDRAWN, ended_by=context.org)
+    _end(context, call.study, withdrawn, f"{context.org} withdrew: {call.why}".removesuffix(": "))
+
+
+def ask(context: Context, call: Ask) -> None:
+    """Propose a query over all owners as an analyst. It counts against the quota, whatever becomes of it."""
+    record = _load(context, call.study)
+    approved = approvals(context, call.study, record)
+    checked = min(sum(len(approval.used) for approval in approved), CHARGED_MAX)
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(approved) + PERMISSION_CHECK_STEPS * checked)
+    if refusal := why_not_asked(context, call.study, context.org, context.members.keys, time_ms=context.time_ms):
+        raise Rejected(*refusal)
+    orgs = tuple(sorted({context.org, *record.terms.owners}))
+    open_query(
+        context.acting_on(training.CONTRACT),
+        call.study,
+        training.JobTerms(call.name, record.terms.purpose, orgs, call.rounds, len(orgs), call.recipe),
+        tuple(training.Approval(owner.org, owner.data, owner.rows, owner.used) for owner in approved),
+    )
+    context.store(study_key(call.study), replace(record, asked=record.asked + 1))
+    context.enlist(f"queries-{call.study.hex()}", context.transaction.hex())
+    _emit(context, "asked", call.study, call.name)
+
+
+def _end(context: Context, id_: Digest, record: Study, reason: str) -> None:
+    context.store(study_key(id_), replace(record, reason=reason))
+    _emit(context, record.state.name.lower(), id_, reason)
+    end_queries(context.acting_on(training.CONTRACT), id_, record.terms.analysts, f"its study ended ({reason})")
+
+
+def _load(context: Context, id_: Digest) -> Study:
+    record = context.load(Study, study_key(id_))
+    if record is None:
+        raise Rejected(*UNKNOWN_STUDY)
+    return record
+
+
+def _load_unanswered(context: Context, id_: Digest) -> Study:
+    """A study that is waiting for the caller's approval. Raises `Rejected`."""
+    record = _load(context, id_)
+    if context.org not in record.terms.owners:
+        raise Rejected("not-owner", "Only the study's data owners approve or refuse it. An analyst has nothing to do.")
+    if refusal := why_not_open(id_, record, time_ms=context.time_ms):
+        raise Rejected(*refusal)
+    if context.org in record.approved:
+        raise Rejected("already", "You have approved this study. To change your data, amend it; to end it, withdraw.")
+    return record
+
+
+def _emit(context: Context, name: str, id_: Digest, detail: str) -> None:
+    context.emit(name, encode(StudyEvent(id_, detail)))

@@ -1,0 +1,136 @@
+"""Reads the studies contract's entries in the state."""
+
+from dataclasses import dataclass, replace
+
+from node.base.ports import Writes
+from node.base.types import Digest, Height, OrgId
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import View
+from node.ledger.contracts.studies.types import Approval, Study, StudyState, StudyTerms
+
+CONTRACT = "studies"
+_CHANGING = f"{CONTRACT}/study/".encode()
+
+
+@dataclass(frozen=True, slots=True)
+class StudyView:
+    """A read-only view of a study, assembled from its state entries."""
+
+    id: Digest
+    terms: StudyTerms
+    proposer: OrgId
+    proposed: Height
+    proposed_ms: int
+    state: StudyState
+    reason: str
+    """Why it ended, else empty."""
+    approvals: tuple[Approval, ...]
+    """Sorted by owner."""
+    asked: int
+    """The number of queries so far, including those that were vetoed or failed."""
+    successor: Digest | None
+    """The amendment that replaced it."""
+    ended_by: OrgId | None
+    """The member that refused or withdrew."""
+    former_owners: tuple[OrgId, ...]
+    """Members that are not owners, but were in queries of a study that this one amends."""
+    owners_changed: bool
+    """Whether a study that this one amends had queries over other owners. Comparing results then reveals the sums of
+    the owners that differ."""
+
+    @property
+    def waiting_for(self) -> tuple[OrgId, ...]:
+        """The owners that have yet to approve a proposed study."""
+        if self.state is not StudyState.PROPOSED:
+            return ()
+        return tuple(org for org in self.terms.owners if self.approval_of(org) is None)
+
+    def approval_of(self, org: OrgId) -> Approval | None:
+        """An owner's approval, if it has approved."""
+        return next((approval for approval in self.approvals if approval.org == org), None)
+
+    def is_expired(self, time_ms: int) -> bool:
+        """Whether the study has expired at this time."""
+        return time_ms >= self.terms.expires_ms
+
+
+def study(view: View, id_: Digest) -> StudyView | None:
+    """The study with this id. `view` must be of the contract `studies`."""
+    record = view.load(Study, study_key(id_))
+    if record is None:
+        return None
+    owners = record.terms.owners
+    queried = {earlier.terms.owners for earlier in ancestors(view, record.terms).values() if earlier.asked}
+    return StudyView(
+        id=id_,
+        terms=replace(record.terms, plan=view.get(plan_key(id_)) or b""),
+        proposer=record.proposer,
+        proposed=record.height,
+        proposed_ms=record.time_ms,
+        state=record.state,
+        reason=record.reason,
+        approvals=approvals(view, id_, record),
+        asked=record.asked,
+        successor=record.successor,
+        ended_by=record.ended_by,
+        former_owners=tuple(sorted({org for earlier in queried for org in earlier}.difference(owners))),
+        owners_changed=bool(queried - {owners}),
+    )
+
+
+def newest_studies(view: View, count: int | None) -> list[StudyView]:
+    """The `count` newest studies, newest first; None returns all."""
+    return _listed(view, "all", count)
+
+
+def studies_of(view: View, org: OrgId, count: int | None = None) -> list[StudyView]:
+    """The `count` newest studies with this owner, analyst or proposer, newest first; None returns all."""
+    return _listed(view, f"of-{org}", count)
+
+
+def queries(view: View, id_: Digest, count: int | None = None) -> list[training.JobView]:
+    """A study's `count` newest queries, newest first; None returns all."""
+    jobs = view.other(training.CONTRACT)
+    found = (training.job(jobs, Digest(bytes.fromhex(job))) for job in view.listed(f"queries-{id_.hex()}", count))
+    return [query for query in found if query is not None]
+
+
+def changed_studies(writes: Writes) -> frozenset[Digest]:
+    """The studies that a block changes or adds a query to. `training.changed_jobs` has the queries' progress."""
+    keys = (key.removeprefix(_CHANGING) for key, _ in writes.state if key.startswith(_CHANGING))
+    return frozenset(Digest(bytes.fromhex(key.decode())) for key in keys)
+
+
+def _listed(view: View, name: str, count: int | None) -> list[StudyView]:
+    found = (study(view, Digest(bytes.fromhex(id_))) for id_ in view.listed(name, count))
+    return [study_view for study_view in found if study_view is not None]
+
+
+def ancestors(view: View, terms: StudyTerms) -> dict[Digest, Study]:
+    """The study that these terms amend, the one that it amends, and so on."""
+    found: dict[Digest, Study] = {}
+    while terms.amends is not None and (record := view.load(Study, study_key(terms.amends))) is not None:
+        found[terms.amends] = record
+        terms = record.terms
+    return found
+
+
+def approvals(view: View, id_: Digest, record: Study) -> tuple[Approval, ...]:
+    """A study's approvals, sorted by owner."""
+    found = (view.load(Approval, approval_key(id_, org)) for org in record.approved)
+    return tuple(approval for approval in found if approval is not None)
+
+
+def study_key(id_: Digest) -> str:
+    """The key of a `Study`."""
+    return f"study/{id_.hex()}"
+
+
+def plan_key(id_: Digest) -> str:
+    """The key of a study's plan."""
+    return f"plan/{id_.hex()}"
+
+
+def approval_key(id_: Digest, org: OrgId) -> str:
+    """The key of an owner's `Approval`."""
+    return f"approval/{id_.hex()}/{org}"

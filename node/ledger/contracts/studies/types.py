@@ -1,0 +1,141 @@
+"""The payloads and records of the studies contract."""
+
+import enum
+from dataclasses import dataclass
+
+from node.base.types import Digest, Height, OrgId
+from node.ledger.contracts.training import PARTICIPANTS_MAX, Used
+
+STUDIES_SINCE = 3
+"""The protocol version that introduced studies."""
+NAME_CHARACTERS_MAX = 100
+OWNERS_MAX = PARTICIPANTS_MAX - 1
+"""A query's participants are the owners and one analyst."""
+ANALYSTS_MAX = 16
+KINDS_MAX = 32
+KIND_CHARACTERS_MAX = 32
+QUOTA_MAX = 100_000
+PLAN_BYTES_MAX = 60 << 10
+INCOMPLETE_MAX = 512
+COLUMN_CHARACTERS_MAX = 200
+AMENDMENTS_MAX = 64
+"""How many studies can precede an amendment."""
+
+
+class StudyState(enum.IntEnum):
+    """The state of a study. Expiry is not a state: see `StudyView.is_expired`."""
+
+    PROPOSED = 1
+    ACTIVE = 2
+    REFUSED = 3
+    WITHDRAWN = 4
+    """An owner withdrew, or the proposer ended it."""
+    SUPERSEDED = 5
+    """All owners of an amendment have approved that."""
+
+
+@dataclass(frozen=True, slots=True)
+class StudyTerms:
+    """`propose`: a statistical analysis plan. The study's id is the transaction's digest."""
+
+    name: str
+    purpose: str
+    """Data of other members can be used only if it was granted for exactly this purpose."""
+    owners: tuple[OrgId, ...]
+    """The members with data, sorted."""
+    analysts: tuple[OrgId, ...]
+    """The members that may ask, sorted."""
+    kinds: tuple[str, ...]
+    """The kinds of queries that daemons approve without a person, sorted. The ledger does not enforce them."""
+    quota: int
+    """The number of queries that may be asked, whatever becomes of them."""
+    expires_ms: int
+    """Block time from which no query may be asked."""
+    plan: bytes
+    """The columns, cohorts and disclosure threshold, which the ledger does not interpret."""
+    amends: Digest | None = None
+    """The study that this one supersedes once all owners have approved it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Approve:
+    """`approve`: an owner agrees to answer the study's queries with its data."""
+
+    study: Digest
+    data: Digest
+    """The salted digest of the data file, or the Merkle root of a registered data set."""
+    rows: int
+    """The data set's row count, never a cohort's."""
+    used: tuple[Used, ...] = ()
+    """The registered data sets, sorted by name and version; empty if the rows are from a file."""
+    incomplete: tuple[str, ...] = ()
+    """The columns that have missing values at this site, sorted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Refuse:
+    """`refuse`: an owner refuses a proposed study, which ends it."""
+
+    study: Digest
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Withdraw:
+    """`withdraw`: an owner or the proposer ends a study and its open queries."""
+
+    study: Digest
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class Ask:
+    """`ask`: an analyst proposes a query. Its id, which is a job's, is the transaction's digest."""
+
+    study: Digest
+    name: str
+    rounds: int
+    """The largest number of sums that the query needs."""
+    recipe: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Approval:
+    """An owner's approval. The fields are those of `Approve`."""
+
+    org: OrgId
+    data: Digest
+    rows: int
+    used: tuple[Used, ...]
+    incomplete: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Study:
+    """A study without its plan and its approvals, which are large."""
+
+    terms: StudyTerms
+    """With an empty `plan`."""
+    proposer: OrgId
+    height: Height
+    time_ms: int
+    state: StudyState = StudyState.PROPOSED
+    reason: str = ""
+    approved: tuple[OrgId, ...] = ()
+    """Sorted."""
+    asked: int = 0
+    successor: Digest | None = None
+    ended_by: OrgId | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it is proposed or active."""
+        return self.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+
+
+@dataclass(frozen=True, slots=True)
+class StudyEvent:
+    """The body of every event of this contract."""
+
+    study: Digest
+    detail: str

@@ -1,0 +1,163 @@
+"""Checks a study's terms, and whether a query may be asked. Clients call the same functions before they submit."""
+
+from collections.abc import Collection, Sequence
+
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import privacy, training
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, TERM_MS_MAX
+from node.ledger.contracts.contract import Refusal, View, is_text
+from node.ledger.contracts.studies.store import ancestors, approvals, study_key
+from node.ledger.contracts.studies.types import (
+    AMENDMENTS_MAX,
+    ANALYSTS_MAX,
+    KIND_CHARACTERS_MAX,
+    KINDS_MAX,
+    NAME_CHARACTERS_MAX,
+    OWNERS_MAX,
+    PLAN_BYTES_MAX,
+    QUOTA_MAX,
+    Study,
+    StudyState,
+    StudyTerms,
+)
+from node.ledger.state import Readable
+
+UNKNOWN_STUDY = Refusal("unknown-study", "No study has this id. To list studies, run: lepton study list")
+
+
+def why_not_terms(terms: StudyTerms, members: Collection[OrgId], *, time_ms: int) -> Refusal | None:
+    """Why a study cannot have these terms; None if it can."""
+    conditions = [
+        (
+            "bad-name",
+            is_names([terms.name], 1, NAME_CHARACTERS_MAX),
+            f"Name the study in one line of 1 to {NAME_CHARACTERS_MAX} characters.",
+        ),
+        (
+            "bad-purpose",
+            is_names([terms.purpose], 1, PURPOSE_CHARACTERS_MAX),
+            f"State the purpose in one line of 1 to {PURPOSE_CHARACTERS_MAX} characters.",
+        ),
+        (
+            "bad-owners",
+            bool(terms.owners) and _is_sorted(terms.owners, OWNERS_MAX),
+            f"List 1 to {OWNERS_MAX} data owners, each once, in ascending order.",
+        ),
+        (
+            "bad-analysts",
+            bool(terms.analysts) and _is_sorted(terms.analysts, ANALYSTS_MAX),
+            f"List 1 to {ANALYSTS_MAX} analysts, each once, in ascending order.",
+        ),
+        (
+            "not-member",
+            all(org in members for org in (*terms.owners, *terms.analysts)),
+            "Every data owner and analyst must be a member of the network. Check their names.",
+        ),
+        (
+            "bad-kinds",
+            is_names(terms.kinds, KINDS_MAX, KIND_CHARACTERS_MAX),
+            f"List at most {KINDS_MAX} kinds of queries, each once, in ascending order.",
+        ),
+        ("bad-quota", 1 <= terms.quota <= QUOTA_MAX, f"Set a quota of 1 to {QUOTA_MAX} queries."),
+        (
+            "bad-expiry",
+            time_ms < terms.expires_ms <= time_ms + TERM_MS_MAX,
+            "Set an expiry in the future, at most 100 years from now.",
+        ),
+        (
+            "bad-plan",
+            len(terms.plan) <= PLAN_BYTES_MAX,
+            f"The plan is larger than {PLAN_BYTES_MAX} bytes. Remove columns or cohorts, or use coarser grids.",
+        ),
+    ]
+    return next((Refusal(code, reason) for code, is_met, reason in conditions if not is_met), None)
+
+
+def why_not_amended(view: View, terms: StudyTerms, org: OrgId, members: Collection[OrgId]) -> Refusal | None:
+    """Why this member may not propose these terms as an amendment; None if it may, or if they amend nothing."""
+    if terms.amends is None:
+        return None
+    earlier = ancestors(view, terms)
+    amended = earlier.get(terms.amends)
+    if amended is None:
+        return UNKNOWN_STUDY
+    if org not in (amended.proposer, *amended.terms.owners, *amended.terms.analysts):
+        return Refusal("not-participant", "Only a study's proposer, data owners and analysts can amend it.")
+    if amended.successor is not None:
+        return Refusal("superseded", f"Study {_short(amended.successor)} has replaced this study. Amend that one.")
+    if len(earlier) > AMENDMENTS_MAX:
+        return Refusal("too-many-amendments", f"The study was amended {AMENDMENTS_MAX} times. Propose a new study.")
+    # Otherwise the amendment would end a study without the approval of all its owners.
+    for id_, record in earlier.items():
+        omitted = [owner for owner in record.terms.owners if owner in members and owner not in terms.owners]
+        if record.is_open and omitted:
+            return Refusal(
+                "owner-omitted",
+                f"The amendment omits {', '.join(omitted)}. Keep every data owner, or first have an owner or "
+                f"{record.proposer} run: lepton study withdraw {_short(id_)}",
+            )
+    return None
+
+
+def why_not_open(id_: Digest, record: Study, *, time_ms: int) -> Refusal | None:
+    """Why a study takes no more approvals or queries; None if it is proposed or active, and has not expired."""
+    if record.successor is not None:
+        return Refusal("superseded", f"Study {_short(record.successor)} has replaced this study. Use that one.")
+    if not record.is_open:
+        return Refusal("ended", f"The study has ended ({record.reason}). {_amend(id_)}")
+    if time_ms >= record.terms.expires_ms:
+        return Refusal("expired", f"The study has expired. {_amend(id_)}")
+    return None
+
+
+def why_not_asked(view: View, id_: Digest, org: OrgId, members: Collection[OrgId], *, time_ms: int) -> Refusal | None:
+    """Why this member may not ask a query in this study at this time; None if it may."""
+    record = view.load(Study, study_key(id_))
+    if record is None:
+        return UNKNOWN_STUDY
+    terms = record.terms
+    if org not in terms.analysts:
+        return Refusal("not-analyst", f"Only {', '.join(terms.analysts)} may ask. Ask for an amendment that adds you.")
+    if refusal := why_not_open(id_, record, time_ms=time_ms):
+        return refusal
+    if record.state is StudyState.PROPOSED:
+        waiting = ", ".join(owner for owner in terms.owners if owner not in record.approved)
+        return Refusal("not-approved", f"The study is waiting for {waiting} to run: lepton study approve {_short(id_)}")
+    if record.asked >= terms.quota:
+        return Refusal("quota-spent", f"The study has used its quota of {terms.quota} queries. {_amend(id_)}")
+    for approval in approvals(view, id_, record):
+        if approval.org not in members:
+            return Refusal("owner-left", f"{approval.org} has left the network. {_amend(id_)}")
+        if refusal := why_not_used(view.ledger, approval.used, approval.org, terms.purpose, time_ms=time_ms):
+            return Refusal(refusal.code, f"{approval.org} may no longer use its data. {refusal.reason} {_amend(id_)}")
+    return None
+
+
+def why_not_used(
+    ledger: Readable, used: tuple[training.Used, ...], org: OrgId, purpose: str, *, time_ms: int
+) -> Refusal | None:
+    """Why the member may not use these data sets in a study with this purpose; None if it may."""
+    for dataset in used:
+        if privacy.budget(ledger, dataset.data) is not None:
+            return Refusal(
+                "has-budget",
+                f"{dataset.data} has a privacy budget, and statistics are not differentially private. Use other data.",
+            )
+    return training.why_not_used(ledger, used, org, purpose, time_ms=time_ms)
+
+
+def is_names(names: Sequence[str], count_max: int, characters_max: int) -> bool:
+    """Whether these are distinct, sorted, non-empty lines within the limits."""
+    return _is_sorted(names, count_max) and all(name and is_text(name, characters_max) for name in names)
+
+
+def _is_sorted(names: Sequence[str], count_max: int) -> bool:
+    return len(names) <= count_max and list(names) == sorted(set(names))
+
+
+def _amend(id_: Digest) -> str:
+    return f"To continue, run: lepton study amend {_short(id_)}"
+
+
+def _short(id_: Digest) -> str:
+    return id_.hex()[:8]

@@ -1,0 +1,69 @@
+"""The payloads and records that only exact jobs and queries use."""
+
+import enum
+from dataclasses import dataclass
+
+from node.base.types import Digest, OrgId
+from node.ledger.contracts.training.types import Approval
+
+EXACT_SINCE = 3
+"""The protocol version that introduced exact jobs."""
+OPEN_QUERIES_MAX = 16
+"""How many queries one analyst can have open."""
+QUERY_WAIT_MS = 600_000
+"""Any participant may end a query that has waited this long for its approvals, or in one round."""
+
+
+class Ending(enum.IntEnum):
+    """What the last state of an exact job holds."""
+
+    FINAL = 1
+    WITHHELD = 2
+    """The disclosure rule that stopped the job, instead of a result."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finish:
+    """`finish`: like `have`, for a state with which an exact job ends."""
+
+    job: Digest
+    training_round: int
+    model: Digest
+    ending: Ending
+
+
+@dataclass(frozen=True, slots=True)
+class EndQuery:
+    """`end-query`: the analyst cancels an open query, or a participant ends one that has waited `QUERY_WAIT_MS`."""
+
+    job: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class Finished:
+    """The members that have reported `ending` in the closing round."""
+
+    ending: Ending
+    orgs: tuple[OrgId, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class QueryApprovals:
+    """The approvals that a query accepts: the data with which the owners approved its study, and none for others."""
+
+    approvals: tuple[Approval, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class OpenQuery:
+    """A query that has not ended."""
+
+    job: Digest
+    study: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class OpenQueries:
+    """One analyst's open queries, oldest first."""
+
+    queries: tuple[OpenQuery, ...]
