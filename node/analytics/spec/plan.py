@@ -1,39 +1,93 @@
 """The statistical analysis plan of a study: its columns, cohorts and disclosure threshold."""
 
-from typing import Annotated, Literal
+import json
+import shlex
+from collections import Counter
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import Field
+from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_validator
 
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import CONDITION_CHARACTERS_MAX, ORDERINGS, as_number, parse_condition
 from node.analytics.spec.fields import Name, Strict
+from node.analytics.spec.names import unknown
+from node.base.errors import describe_errors
 
 SITE = "site"
 """The name of the factor whose levels are the data owners. No column of a plan has this name."""
+SITE_IS_RESERVED = f"`{SITE}` is reserved for the data owners: rename the column in the data, such as to `{SITE}_name`"
+ALL = "all"
+"""The name of the cohort with every row."""
+
+PLAN_BYTES_MAX = 60 << 10
+COLUMNS_MAX = 256
+LEVELS_MAX = 256
+CUTS_MAX = 100
+TIME_GRID_MAX = 1_000
+CODES_MAX = 16
+COHORTS_MAX = 128
+CONDITIONS_MAX = 16
+K_DEFAULT = 5
+K_MAX = 1_000
+MAGNITUDE_MAX = 1e15
+
+
+def _ascending(values: tuple[float, ...]) -> tuple[float, ...]:
+    if any(low >= high for low, high in pairwise(values)):
+        raise ValueError("must be in ascending order, without repeats")
+    return values
+
+
+def _distinct(names: tuple[str, ...]) -> tuple[str, ...]:
+    if repeated := [name for name, count in Counter(names).items() if count > 1]:
+        raise ValueError(f"{repeated[0]!r} is listed twice")
+    return names
+
+
+# Adding zero turns -0.0 into 0.0, so that equal plans have one encoding.
+_Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
+_Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(_distinct)]
+_Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX, pattern=r"^[^\p{C}]+$")]
 
 
 class NumericColumn(Strict):
     """A column of numbers."""
 
     kind: Literal["numeric"] = "numeric"
-    resolution: float = Field(gt=0)
-    """Every value is a multiple of this. Quantiles are searched on that grid."""
-    cuts: tuple[float, ...] = ()
+    resolution: Annotated[float, Field(strict=True, ge=1e-12, le=1e12)] | None = None
+    """Every value is a multiple of this, and quantiles are searched on that grid. Without it, any float is valid."""
+    cuts: Annotated[tuple[_Number, ...], Field(max_length=CUTS_MAX), AfterValidator(_ascending)] = ()
     """Ascending edges of the histogram's bins, which are closed on the left. The outer bins are unbounded."""
-    time_grid: tuple[float, ...] = ()
+    time_grid: Annotated[tuple[_Number, ...], Field(max_length=TIME_GRID_MAX), AfterValidator(_ascending)] = ()
     """Ascending times at which Kaplan-Meier curves may step. Only columns with a grid are survival times."""
-    exposure: bool = False
+    exposure: StrictBool = False
     """Whether `offset(log(column))` is permitted."""
-    missing: tuple[str, ...] = ()
+    missing: _Codes = ()
     """Codes that stand for a missing value."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.time_grid and self.time_grid[0] < 0:
+            raise ValueError("time_grid must not have negative times")
+        return self
 
 
 class CategoricalColumn(Strict):
     """A column of categories. A column with only two values, such as 0 and 1, is categorical too."""
 
     kind: Literal["categorical"] = "categorical"
-    levels: tuple[Name, ...]
+    levels: Annotated[tuple[Name, ...], Field(min_length=1, max_length=LEVELS_MAX), AfterValidator(_distinct)]
     """The first is the reference. Of two levels, the second is the outcome or event."""
-    missing: tuple[str, ...] = ()
+    missing: _Codes = ()
     """Codes that stand for a missing value."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if both := [level for level in self.levels if level in self.missing]:
+            raise ValueError(f"{both[0]!r} is both a level and a missing code: remove one")
+        return self
 
 
 Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind")]
@@ -42,18 +96,118 @@ Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind"
 class Cohort(Strict):
     """A named set of rows."""
 
-    where: tuple[str, ...] = ()
+    where: Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)] = ()
     """Conditions that all hold, such as `age >= 65`."""
-    complete: tuple[Name, ...] = ()
+    complete: Annotated[tuple[Name, ...], Field(max_length=COLUMNS_MAX), AfterValidator(_distinct)] = ()
     """Columns in which the cohort has no missing values."""
 
 
 class Plan(Strict):
-    """The part of a study that the ledger stores without interpreting it."""
+    """The part of a study that the ledger stores without interpreting it. Lookups raise `AnalyticsError`."""
 
-    k: int = Field(default=5, ge=3)
+    k: int = Field(default=K_DEFAULT, ge=3, le=K_MAX, strict=True)
     """The smallest number of rows that a result may describe."""
-    per_site_rules: bool = False
+    per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""
-    columns: dict[Name, Column]
-    cohorts: dict[Name, Cohort]
+    columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
+    cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
+    """If two differ by fewer than k of a site's rows, that site vetoes the later one."""
+
+    def column(self, name: str) -> NumericColumn | CategoricalColumn:
+        if name == SITE:
+            raise AnalyticsError(f"`{SITE}` stands for the data owners, and cannot be used here: choose a column")
+        if name not in self.columns:
+            raise unknown("column", name, self.columns)
+        return self.columns[name]
+
+    def numeric(self, name: str) -> NumericColumn:
+        column = self.column(name)
+        if not isinstance(column, NumericColumn):
+            raise AnalyticsError(
+                f"{name!r} is categorical, but must be numeric here: choose another column, "
+                f"or run: lepton study amend --numeric {shlex.quote(name)}"
+            )
+        return column
+
+    def categorical(self, name: str) -> CategoricalColumn:
+        column = self.column(name)
+        if not isinstance(column, CategoricalColumn):
+            raise AnalyticsError(
+                f"{name!r} is numeric, but must be categorical here: choose another column, "
+                f"or declare each of its levels with: lepton study amend --level {shlex.quote(f'{name}=LEVEL')}"
+            )
+        return column
+
+    def level(self, column: str, name: str) -> int:
+        """The index of a level."""
+        levels = self.categorical(column).levels
+        if name not in levels:
+            raise AnalyticsError(f"in {column!r}, {unknown('level', name, levels)}")
+        return levels.index(name)
+
+    def cohort(self, name: str) -> Cohort:
+        if name not in self.cohorts:
+            raise unknown("cohort", name, self.cohorts)
+        return self.cohorts[name]
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if SITE in self.columns:
+            raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
+        for name, cohort in self.cohorts.items():
+            try:
+                for column in cohort.complete:
+                    self.column(column)
+                for text in cohort.where:
+                    self._check_condition(text)
+            except AnalyticsError as error:
+                raise ValueError(f"cohorts.{name}: {error}") from error
+        return self
+
+    def _check_condition(self, text: str) -> None:
+        condition = parse_condition(text)
+        if isinstance(self.column(condition.column), NumericColumn):
+            if wrong := [value for value in condition.values if as_number(value) is None]:
+                raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
+        elif condition.operator in ORDERINGS:
+            raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
+        else:
+            for value in condition.values:
+                self.level(condition.column, value)
+
+
+def parse_plan(fields: Mapping[str, Any]) -> Plan:
+    """Validate a plan. Raises `AnalyticsError`, which names the key."""
+    try:
+        return Plan.model_validate(fields)
+    except ValidationError as error:
+        message = describe_errors(error).replace(".numeric.", ".").replace(".categorical.", ".")
+        # Locations repeat the keys of the input, which may be a peer's.
+        printable = "".join(character if character.isprintable() else "?" for character in message[:2_000])
+        raise AnalyticsError(f"invalid plan: {printable}") from error
+
+
+def encode_plan(plan: Plan) -> bytes:
+    """Compact JSON in declared order. It omits defaults, so that a new field leaves older plans' encoding unchanged."""
+    fields = plan.model_dump(exclude_defaults=True)
+    fields["columns"] = {name: {"kind": plan.columns[name].kind, **own} for name, own in fields["columns"].items()}
+    encoded = json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
+    if len(encoded) > PLAN_BYTES_MAX:
+        raise AnalyticsError(
+            f"the plan has {len(encoded):,} bytes, and the limit is {PLAN_BYTES_MAX:,}: remove columns, cohorts or time grids"
+        )
+    return encoded
+
+
+def decode_plan(encoded: bytes) -> Plan:
+    """Parse a peer's plan. Only the output of `encode_plan` is valid. Raises `AnalyticsError`."""
+    if len(encoded) > PLAN_BYTES_MAX:
+        raise AnalyticsError(f"invalid plan: it is longer than {PLAN_BYTES_MAX:,} bytes")
+    try:
+        fields = json.loads(encoded.decode())
+    except (ValueError, RecursionError) as error:
+        raise AnalyticsError("invalid plan: it is not JSON") from error
+    plan = parse_plan(fields)
+    if encode_plan(plan) != encoded:
+        raise AnalyticsError("invalid plan: its encoding is not canonical; propose it with `lepton study propose`")
+    return plan

@@ -10,7 +10,6 @@ import pyarrow.compute as pc
 
 from node.app.common.units import counted
 from node.app.formats.schemafile import RARE_ROWS, quoted
-from node.app.jobs.draft_identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier
 from node.base.text import unsafe_character
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
@@ -20,6 +19,7 @@ from node.tables import (
     is_na,
     typed,
 )
+from node.tables.identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical."""

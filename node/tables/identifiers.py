@@ -9,7 +9,8 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
-from node.tables import DraftColumn, as_text, typed
+from node.tables.drafting import DraftColumn
+from node.tables.typed import as_text, typed
 
 IDENTIFIER_ROWS_MIN: Final = 20
 """Fewer distinct values are too few to judge by the values alone."""
@@ -62,7 +63,7 @@ def why_code(column: DraftColumn, cells: Any) -> str:
     """The evidence that an integer column holds codes, whose order and size mean nothing; empty if it doesn't."""
     if column.type != "integer":
         return ""
-    words = _words(column.name)
+    words = name_words(column.name)
     # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
     if words and words[-1] in _CODE_WORDS | _ID_WORDS | {"code"} and not {"of", "in", "per", "by"} & set(words):
         return "by its name"
@@ -72,12 +73,12 @@ def why_code(column: DraftColumn, cells: Any) -> str:
 
 def is_named_as_count(name: str) -> bool:
     """Whether the name is like `num_children`, `number_of_visits` or `visit_count`."""
-    words = _words(name)
+    words = name_words(name)
     return bool(words) and (words[0] in _COUNT_WORDS or words[-1] in _COUNT_WORDS - _NUMBER_WORDS)
 
 
 def _is_named_as_identifier(column: DraftColumn, cells: Any, distinct: int) -> bool:
-    words = _words(column.name)
+    words = name_words(column.name)
     if not words:
         return False
     if words[-1] in _PERSONAL_IDS or (len(words) == 1 and words[0] in _ID_WORDS):
@@ -100,7 +101,7 @@ def _expected_repeats(numbers: np.ndarray[Any, Any]) -> float:
     return len(numbers) * (len(numbers) - 1) / 2 / max(1.0, 2 * float(high - low))
 
 
-def _words(name: str) -> list[str]:
+def name_words(name: str) -> list[str]:
     """The lower-case words of a name in snake case, camel case or plain text, without digits."""
     return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
 

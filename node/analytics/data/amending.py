@@ -1,0 +1,184 @@
+"""Amendments: functions from a plan to a changed plan. All raise `AnalyticsError`."""
+
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Any
+
+import numpy as np
+
+from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
+from node.analytics.data.reading import LevelReader, NumberReader, are_counts, means_missing, read_columns
+from node.analytics.data.values import (
+    in_r_order,
+    merged_spellings,
+    off_grid,
+    resolution_of,
+)
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.fields import is_name
+from node.analytics.spec.names import listed
+from node.analytics.spec.plan import ALL, SITE, TIME_GRID_MAX, CategoricalColumn, Plan, parse_plan
+from node.tables import TableSource
+from node.tables.read_as import AUTO_DETECT, ReadAs
+
+_NAME_CHARACTERS_MAX = 90
+
+
+def amend(
+    plan: Plan,
+    *,
+    cohort: str | None = None,
+    where: Sequence[str] = (),
+    complete: Sequence[str] = (),
+    levels: Sequence[str] = (),
+    numeric: Sequence[str] = (),
+    missing: Sequence[str] = (),
+    cuts: Sequence[str] = (),
+    time_grids: Sequence[str] = (),
+    exposures: Sequence[str] = (),
+) -> Plan:
+    """Apply the options of `lepton study amend`, as they were typed."""
+    for name in numeric:
+        plan = as_numeric(plan, name)
+    for name, values in by_column("--level", "LEVEL", levels).items():
+        plan = with_levels(plan, name, values)
+    for name, values in by_column("--missing", "CODE", missing).items():
+        plan = _changed(plan, name, missing=tuple(dict.fromkeys([*plan.column(name).missing, *values])))
+    for key, flag, texts in (("cuts", "--cuts", cuts), ("time_grid", "--time-grid", time_grids)):
+        for name, values in by_column(flag, "10,20,30", texts).items():
+            plan.numeric(name)
+            plan = _changed(plan, name, **{key: parse_grid(",".join(values))})
+    for name in exposures:
+        plan.numeric(name)
+        plan = _changed(plan, name, exposure=True)
+    return with_cohort(plan, cohort, where, complete)[0] if cohort or where or complete else plan
+
+
+def with_cohort(plan: Plan, name: str | None, where: Sequence[str], complete: Sequence[str]) -> tuple[Plan, str]:
+    """Add a cohort, and return its name too. Without a name, an equal cohort is reused.
+
+    It comes right after `all`, so that a site prefers it to a similar cohort that no query has used.
+    """
+    columns = tuple(column for column in dict.fromkeys(complete) if column != SITE and plan.column(column))
+    equal = [
+        other
+        for other, cohort in plan.cohorts.items()
+        if (set(cohort.where), set(cohort.complete)) == (set(where), set(columns))
+    ]
+    if name is None:
+        name = equal[0] if equal else cohort_name(plan.cohorts, where, columns)
+    elif name in plan.cohorts and name not in equal:
+        raise AnalyticsError(f"the study already has a different cohort {name!r}: choose another name")
+    fields = plan.model_dump()
+    first = {ALL: fields["cohorts"][ALL]} if ALL in plan.cohorts else {}
+    fields["cohorts"] = first | {name: {"where": tuple(where), "complete": columns}} | fields["cohorts"]
+    return parse_plan(fields), name
+
+
+def with_complete_cases(plan: Plan, columns: Sequence[str]) -> tuple[Plan, str]:
+    """Add the cohort that R would use for these columns, and return its name too."""
+    return with_cohort(plan, None, (), columns)
+
+
+def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Sequence[str]) -> str:
+    """A free name that describes the cohort and needs no quoting in a shell."""
+    text = " ".join([*where, *(["complete", *complete] if complete else [])])
+    for sign, word in ((">=", "from"), ("<=", "to"), ("!=", "not"), (">", "over"), ("<", "under")):
+        text = text.replace(sign, f" {word} ")
+    stem = "_".join(re.findall(r"\w+", text))[:_NAME_CHARACTERS_MAX] or ALL
+    return next(name for number in count(1) if (name := stem if number == 1 else f"{stem}_{number}") not in taken)
+
+
+def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
+    """Add levels, which makes a numeric column categorical. R's order is kept, unless the plan has its own."""
+    column = plan.column(name)
+    old = column.levels if isinstance(column, CategoricalColumn) else ()
+    new = (*old, *in_r_order(dict.fromkeys(level for level in levels if level not in old)))
+    ordered = in_r_order(new) if old == in_r_order(old) else new
+    return _replaced(plan, name, {"kind": "categorical", "levels": ordered, "missing": column.missing})
+
+
+def as_numeric(plan: Plan, name: str) -> Plan:
+    """Make a column numeric, such as a count that had only 0 and 1 at the drafting site."""
+    column = plan.column(name)
+    if not isinstance(column, CategoricalColumn):
+        return plan
+    if texts := [level for level in column.levels if as_number(level) is None]:
+        raise AnalyticsError(f"{name!r} cannot be numeric: its level {texts[0]!r} is not a number")
+    return _replaced(plan, name, {"kind": "numeric", "missing": column.missing})
+
+
+def fit_to_data(
+    plan: Plan, source: TableSource, read_as: ReadAs = AUTO_DETECT, choices: Choices = NO_CHOICES
+) -> tuple[Plan, tuple[str, ...]]:
+    """Add the levels and refine the resolutions that a site's rows need. Also returns notes for its owner.
+
+    A level with fewer than k rows is not added, because the plan is public.
+    """
+    notes: list[str] = []
+    for name, reader in read_columns(source, plan, choices, read_as)[1].items():
+        if isinstance(reader, NumberReader) and reader.first_off_grid is not None:
+            resolution = resolution_of(reader.values)
+            # The new grid must contain the old one, which other sites fit.
+            if resolution is not None and off_grid(np.array([reader.column.resolution]), resolution).any():
+                resolution = None
+            plan = _changed(plan, name, resolution=resolution)
+            notes.append(
+                f"{name}: " + (f"the resolution is now {resolution:g}" if resolution else "any number fits now")
+            )
+        elif isinstance(reader, LevelReader) and reader.undeclared:
+            plan = _with_levels_of(plan, reader, notes)
+    return plan, tuple(notes)
+
+
+def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
+    name = reader.name
+    counts = merged_spellings(
+        Counter({text: rows for text, rows in reader.undeclared.items() if not means_missing(text, reader.column)})
+    )
+    if are_counts(reader.column, list(counts)):
+        notes.append(f"{name}: numeric now, because it has other numbers than 0 and 1 here")
+        return as_numeric(plan, name)
+    common = [level for level, rows in counts.items() if rows >= plan.k and is_name(level)]
+    if common:
+        plan = with_levels(plan, name, common)
+        notes.append(f"{name}: added {listed(common)}")
+        if (reference := plan.categorical(name).levels[0]) != reader.column.levels[0]:
+            notes.append(f"{name}: the reference level is now {reference!r}")
+    if rare := [level for level in counts if level not in common]:
+        notes.append(
+            f"{name}: did not add {listed(rare)}, with fewer than {plan.k} rows here. Add a standard category with "
+            f"{option('--level', name, rare[0])}, or approve with {option('--drop-undeclared', name)}"
+        )
+    return plan
+
+
+def parse_grid(text: str) -> tuple[float, ...]:
+    """Parse numbers such as `10,20,50`, in which `FROM:TO:STEP` stands for evenly spaced ones."""
+    grid: list[float] = []
+    for part in text.split(","):
+        match [as_number(number.strip()) for number in part.split(":")]:
+            case [float(number)]:
+                grid.append(number)
+            case [float(first), float(last), float(step)] if step > 0 and 0 <= (last - first) / step < TIME_GRID_MAX:
+                steps = int((last - first) / step + 1e-9)
+                grid += [float(f"{round(first + index * step, 12):.12g}") for index in range(steps + 1)]
+            case _:
+                raise AnalyticsError(
+                    f"invalid numbers {part[:100]!r}: write a list such as 10,20,50, "
+                    f"or FROM:TO:STEP with at most {TIME_GRID_MAX} steps, such as 30:3600:30"
+                )
+    return tuple(grid)
+
+
+def _changed(plan: Plan, name: str, **fields: Any) -> Plan:
+    return _replaced(plan, name, plan.column(name).model_dump() | fields)
+
+
+def _replaced(plan: Plan, name: str, column: Mapping[str, Any]) -> Plan:
+    fields = plan.model_dump()
+    fields["columns"][name] = column
+    return parse_plan(fields)

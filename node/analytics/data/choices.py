@@ -1,0 +1,61 @@
+"""What a data owner decides about its own rows when it approves a study. None of it goes on the ledger."""
+
+import shlex
+from collections.abc import Sequence
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.fields import Strict
+
+
+class Choices(Strict):
+    """The options of `lepton study approve`. Dropped rows count as excluded."""
+
+    missing: dict[str, tuple[str, ...]] = {}
+    """This site's own missing codes, by column."""
+    omit: tuple[str, ...] = ()
+    """Columns that count as missing in every row, and need not exist."""
+    drop_incomplete: tuple[str, ...] = ()
+    """Rows with a missing value in any of these columns are dropped from the whole study."""
+    drop_undeclared: tuple[str, ...] = ()
+    """Rows with an undeclared level in any of these columns are dropped from the whole study."""
+    trim_cohorts: bool = False
+    """Whether to exclude a few more rows from a cohort instead of vetoing it."""
+
+
+NO_CHOICES = Choices()
+
+
+def parse_choices(
+    *,
+    missing: Sequence[str] = (),
+    omit: Sequence[str] = (),
+    drop_incomplete: Sequence[str] = (),
+    drop_undeclared: Sequence[str] = (),
+    trim_cohorts: bool = False,
+) -> Choices:
+    """Parse the options' values. Raises `AnalyticsError`."""
+    return Choices(
+        missing=by_column("--missing", "CODE", missing),
+        omit=tuple(omit),
+        drop_incomplete=tuple(drop_incomplete),
+        drop_undeclared=tuple(drop_undeclared),
+        trim_cohorts=trim_cohorts,
+    )
+
+
+def by_column(flag: str, what: str, texts: Sequence[str]) -> dict[str, tuple[str, ...]]:
+    """Group the values of a repeated `COLUMN=VALUE` option. A column whose name has `=` is in backticks."""
+    values: dict[str, tuple[str, ...]] = {}
+    for text in texts:
+        column, _, value = text[1:].partition("`=") if text.startswith("`") else text.partition("=")
+        if not column or not value:
+            raise AnalyticsError(f"invalid {flag} {text!r}: write COLUMN={what}")
+        values[column] = (*values.get(column, ()), value)
+    return values
+
+
+def option(flag: str, column: str, value: str | None = None) -> str:
+    """An option about a column, as it is typed in a shell."""
+    if value is not None:
+        column = f"`{column}`={value}" if "=" in column else f"{column}={value}"
+    return f"{flag} {shlex.quote(column)}"

@@ -1,0 +1,61 @@
+"""Selects the rows of a cohort."""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.data.reading import is_present
+from node.analytics.errors import Blocked, Rule
+from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.conditions import Condition, parse_condition
+from node.analytics.spec.plan import SITE, Plan
+from node.analytics.sums.frame import Frame
+
+_ORDERINGS = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.greater_equal}
+
+
+def cohort_mask(plan: Plan, name: str, frame: Frame) -> NDArray[np.bool_]:
+    """The rows that belong to a cohort. Raises `AnalyticsError` if there is none of that name."""
+    cohort = plan.cohort(name)
+    mask = np.ones(frame.rows, np.bool_)
+    for column in cohort.complete:
+        mask &= is_present(frame, column)
+    for condition in map(parse_condition, cohort.where):
+        mask &= is_present(frame, condition.column) & _holds(plan, condition, frame)
+    return mask
+
+
+def select_cohort(plan: Plan, query: BaseQuery, frame: Frame, site: int = 0) -> Frame:
+    """The query's rows and columns, without the checks of a `Site`. `site` is the index in `Analysis.sites`."""
+    return select_rows(plan, query, frame, cohort_mask(plan, query.cohort, frame), site)
+
+
+def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.bool_], site: int) -> Frame:
+    """The query's columns in the given rows. Raises `Blocked` if one that must be complete has a missing value."""
+    columns = [name for name in query.columns if name != SITE and plan.column(name)]
+    rows = int(mask.sum())
+    # A slice shares memory with the whole table.
+    taken = slice(None) if rows == frame.rows else mask
+    numbers = {name: frame.numbers[name][taken] for name in columns if name in frame.numbers}
+    codes = {name: frame.codes[name][taken] for name in columns if name in frame.codes}
+    codes[SITE] = np.full(rows, site, np.int16)
+    for values in (*numbers.values(), *codes.values()):
+        values.flags.writeable = False
+    selected = Frame(rows, numbers, codes, frame.excluded + frame.rows - rows)
+    for name in query.complete_columns:
+        if not is_present(selected, name).all():
+            raise Blocked(
+                Rule.DOMAIN,
+                f"cohort {query.cohort!r} has missing values in {name!r}: choose a cohort that is complete in it",
+            )
+    return selected
+
+
+def _holds(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
+    name, is_negated = condition.column, condition.operator == "not in"
+    if name in frame.codes:
+        return np.isin(frame.codes[name], [plan.level(name, value) for value in condition.values], invert=is_negated)
+    numbers = [float(value) for value in condition.values]
+    if condition.operator in _ORDERINGS:
+        mask: NDArray[np.bool_] = _ORDERINGS[condition.operator](frame.numbers[name], numbers[0])
+        return mask
+    return np.isin(frame.numbers[name], numbers, invert=is_negated)

@@ -1,0 +1,298 @@
+"""Drafts a plan from one site's rows.
+
+The plan goes on the ledger, so neither it nor its comments have a level with fewer than k rows, a minimum or a maximum.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import combinations
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.analytics.data.amending import cohort_name
+from node.analytics.data.grids import cut_points, time_grid
+from node.analytics.data.reading import require_readable
+from node.analytics.data.values import (
+    in_r_order,
+    is_code,
+    merged_spellings,
+    resolution_of,
+    spelling_key,
+    suspected_codes,
+)
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.fields import is_name
+from node.analytics.spec.names import listed
+from node.analytics.spec.plan import (
+    ALL,
+    CODES_MAX,
+    COLUMNS_MAX,
+    K_DEFAULT,
+    LEVELS_MAX,
+    SITE,
+    SITE_IS_RESERVED,
+    CategoricalColumn,
+    Cohort,
+    NumericColumn,
+    Plan,
+    parse_plan,
+)
+from node.tables import DraftColumn, TableSource, as_text, draft_columns, is_na, open_rows, plain, typed
+from node.tables.identifiers import is_named_as_count, name_words, why_code, why_identifier
+from node.tables.read_as import AUTO_DETECT, ReadAs
+
+SHARED_LEVELS_MAX = 12
+"""A column with more levels is left out if some are rare: every site would need an amendment for it."""
+SINGLE_COHORTS_MAX = 64
+COMBINED_COLUMNS_MAX = 4
+"""With this many incomplete columns or fewer, each combination of them gets a cohort."""
+
+_PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
+"""Knowing one of these levels implies the other, so listing both reveals nothing."""
+_UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
+_TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}
+_TIME_WORDS |= {"os", "pfs", "dfs", "rfs", "tte", "tstart", "tstop", "rfstime"}
+_TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
+_MEASUREMENT_WORDS = frozenset({"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"})
+_EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A plan, and what its author should review."""
+
+    plan: Plan
+    comments: Mapping[str, str]
+    """Remarks about the plan's columns, by name."""
+    left_out: Mapping[str, str]
+    """Why each other column is not in the plan."""
+    notes: tuple[str, ...]
+    """For the owner's screen only: they may name rare values."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    column: NumericColumn | CategoricalColumn | None
+    comment: str = ""
+    """Without a column, why it is left out."""
+    missing_rows: int = 0
+    notes: list[str] = field(default_factory=list)
+
+
+def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
+    """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
+    columns, rows, notes = _read(source, read_as)
+    entries = {column.name: _left_out(column, cells) or _shared(column, cells, k) for column, cells in columns}
+    return _draft(source, entries, _cohorts(entries, rows), k, notes)
+
+
+def local_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Collection[str] = ()) -> Draft:
+    """The plan for a query on a local file, which nobody else sees. Raises `TableError` and `AnalyticsError`.
+
+    It has every level and guesses no numeric missing code. Each numeric column may be a time or an exposure, and is
+    categorical only if it has just 0 and 1, or is one of the `factors`.
+    """
+    columns, _, _ = _read(source, read_as)
+    entries = {
+        column.name: _left_out(column, cells) or _local(column, cells, column.name in factors)
+        for column, cells in columns
+    }
+    return _draft(source, entries, {ALL: Cohort()}, K_DEFAULT, ())
+
+
+def _read(source: TableSource, read_as: ReadAs) -> tuple[list[tuple[DraftColumn, Any]], int, tuple[str, ...]]:
+    rows = open_rows(source, read_as=read_as)
+    require_readable(rows, source)
+    batches = list(rows.batches)
+    columns = draft_columns(replace(rows, batches=iter(batches)))
+    cells = [pa.chunked_array([plain(batch.cells.column(name)) for batch in batches]) for name in rows.names]
+    return list(zip(columns, cells, strict=True)), rows.count, rows.notes
+
+
+def _draft(
+    source: TableSource, entries: Mapping[str, _Entry], cohorts: Mapping[str, Cohort], k: int, notes: tuple[str, ...]
+) -> Draft:
+    columns = {name: entry.column for name, entry in entries.items() if entry.column is not None}
+    left_out = {name: entry.comment for name, entry in entries.items() if entry.column is None}
+    if not columns:
+        reasons = "; ".join(f"{name!r}: {reason}" for name, reason in list(left_out.items())[:3])
+        raise AnalyticsError(f"{source.name} has no column that a study can use ({reasons})")
+    if len(columns) > COLUMNS_MAX:
+        raise AnalyticsError(
+            f"{source.name} has {len(columns):,} columns, and a study at most {COLUMNS_MAX}: "
+            "drop the others with `lepton data convert`"
+        )
+    return Draft(
+        parse_plan({"k": k, "columns": columns, "cohorts": cohorts}),
+        {name: entries[name].comment for name in columns if entries[name].comment},
+        left_out,
+        (
+            *notes,
+            *(f"{name}: {note}" for name in columns for note in entries[name].notes),
+            *(f"left out {name!r}: {reason}" for name, reason in left_out.items()),
+        ),
+    )
+
+
+def _left_out(column: DraftColumn, cells: Any) -> _Entry | None:
+    if column.name == SITE:
+        return _Entry(None, SITE_IS_RESERVED)
+    if not is_name(column.name):
+        return _Entry(None, "its name is too long or has a control character; rename it")
+    if not column.values or as_text(cells.chunk(0)).null_count > cells.chunk(0).null_count:
+        return _Entry(None, "it has no numbers or text here; declare it if other sites have it")
+    if column.type in ("date", "time"):
+        return _Entry(None, "a date; compute a duration or an age from it")
+    # Days of follow-up are often all distinct.
+    if not _is_time(column.name) and why_identifier(column, cells.combine_chunks(), pc.count_distinct(cells).as_py()):
+        return _Entry(None, "probably an identifier")
+    return None
+
+
+def _local(column: DraftColumn, cells: Any, is_factor: bool) -> _Entry:
+    counts, markers = _levels(cells)
+    numbers, texts = _numbers(cells)
+    is_numeric = column.type != "boolean" and 2 * texts.total() < column.values
+    if is_numeric and not is_factor and not (counts and _pair(counts)):
+        return _Entry(
+            NumericColumn(
+                resolution=resolution_of(numbers),
+                cuts=cut_points(numbers, K_DEFAULT),
+                time_grid=time_grid(numbers, K_DEFAULT),
+                exposure=True,
+            )
+        )
+    if not counts or not all(map(is_name, counts)):
+        return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
+    return _Entry(CategoricalColumn(levels=_pair(counts) or in_r_order(counts), missing=tuple(markers)))
+
+
+def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
+    counts, markers = _levels(cells)
+    numbers, texts = _numbers(cells)
+    # Words such as "unknown" may fill most of a column of measurements.
+    has_measurements = len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
+    if pa.types.is_boolean(cells.type) or (2 * texts.total() >= column.values and not has_measurements):
+        return _categorical(column, counts, markers, k)
+    codes = Counter({text: rows for text, rows in counts.items() if is_code(text) and not 0 <= float(text) <= 2})
+    values = sorted(float(text) for text in counts - codes if text not in texts)
+    is_count = is_named_as_count(column.name)
+    # A column of zeros is a flag that is never set, unless it has a unit: then it was not measured here.
+    is_measurement = values == [0] and bool(_MEASUREMENT_WORDS & set(name_words(column.name)))
+    if values and not texts and not is_count:
+        if set(values) <= {0, 1} and (len(values) == 2 or not codes) and not is_measurement:
+            return _categorical(column, counts - codes, markers + codes, k)
+        if 1 < len(values) <= 5 and values == list(range(1, len(values) + 1)):
+            entry = _categorical(column, counts - codes, markers + codes, k)
+            if isinstance(entry.column, CategoricalColumn) and len(entry.column.levels) == len(values):
+                remarks = ["numbered categories; for a quantity, remove `levels`", entry.comment]
+                return replace(entry, comment="; ".join(filter(None, remarks)))
+    if why_code(column, cells.combine_chunks()) or (len(counts) == 2 and min(counts.values()) >= k and not is_count):
+        return _categorical(column, counts, markers, k)
+    return _numeric(column, numbers, texts, k)
+
+
+def _numeric(column: DraftColumn, numbers: Any, texts: Counter[str], k: int) -> _Entry:
+    is_time = _is_time(column.name)
+    suspected = {code: rows for code, rows in suspected_codes(numbers).items() if not (is_time and code == "0")}
+    words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
+    # The approval asks the owner about rare ones.
+    codes = [code for code, rows in (suspected | words).items() if rows >= k][:CODES_MAX]
+    numbers = np.where(np.isin(numbers, [float(code) for code in suspected]), np.nan, numbers)
+    is_exposure = is_time or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
+    entry = NumericColumn(
+        resolution=resolution_of(numbers),
+        cuts=cut_points(numbers, k),
+        time_grid=time_grid(numbers, k) if is_time else (),
+        exposure=is_exposure and not (numbers <= 0).any(),
+        missing=tuple(codes),
+    )
+    comment = f"{listed(codes)} probably means missing; if it is a value, remove it from `missing`" if codes else ""
+    return _Entry(entry, comment, int(np.isnan(numbers).sum()), [comment] if codes else [])
+
+
+def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
+    common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
+    levels = _pair(counts) or in_r_order(common)
+    rare = [] if _pair(counts) else [level for level in counts if level not in common]
+    if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
+        return _Entry(None, "free text, or too many rare values")
+    if rare and len(counts) > SHARED_LEVELS_MAX:
+        return _Entry(None, "it has many levels, and some are rare; group them, or declare all that any site has")
+    codes = tuple(code for code, rows in markers.items() if rows >= k or as_number(code) is None)
+    notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
+    comment = "; ".join(notes)
+    if rare:
+        notes.append(
+            f"did not list {listed(rare)}, with fewer than {k} rows here. Add standard categories to `levels` now, "
+            "or the approval will ask about those rows"
+        )
+    entry = CategoricalColumn(levels=levels, missing=codes)
+    return _Entry(entry, comment, column.missing + markers.total(), notes)
+
+
+def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
+    """The rows of each value, and of each missing-value marker. Both are empty if there are too many values."""
+    values = pc.value_counts(cells.drop_null())
+    if len(values) > LEVELS_MAX:
+        return Counter(), Counter()
+    texts = as_text(values.field("values")).to_pylist()
+    counts = merged_spellings(Counter(dict(zip(texts, values.field("counts").to_pylist(), strict=True))))
+    # "None" is a usual level, and ND may be North Dakota.
+    markers = Counter(
+        {text: rows for text, rows in counts.items() if text in ("NA", "NaN") or (is_na(text) and not text.isalpha())}
+    )
+    if "-" in markers and "+" in counts:
+        del markers["-"]
+    return counts - markers, markers
+
+
+def _numbers(cells: Any) -> tuple[Any, Counter[str]]:
+    """The values with NaN for anything but a number, and the rows of each such text."""
+    cells = cells.combine_chunks()
+    values, invalid = typed("number", cells)
+    texts = pc.value_counts(as_text(cells.filter(invalid))).to_pylist()
+    return values.to_numpy(zero_copy_only=False), Counter({entry["values"]: entry["counts"] for entry in texts})
+
+
+def _pair(counts: Collection[str]) -> tuple[str, ...]:
+    """Both levels of a well-known pair, if the column has no others."""
+    keys = {spelling_key(text) for text in counts}
+    for pair in _PAIRS:
+        if keys and keys <= set(map(spelling_key, pair)):
+            sample = next(iter(counts))
+            style = str.upper if sample.isupper() else str.title if sample.istitle() else str.lower
+            # R reads True and true as logical values, and prints them in capitals.
+            return pair if pair[0].isupper() else tuple(map(style, pair))
+    return ()
+
+
+def _is_time(name: str) -> bool:
+    words = set(name_words(name))
+    if words & {"age", "id", "birth"} or words == {"year"}:
+        return False
+    return bool(words & _TIME_WORDS) or (len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES)
+
+
+def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:
+    """Cohorts that give most models exactly their complete cases. Earlier ones win if a site must veto one of two."""
+    missing = {name: entry.missing_rows for name, entry in entries.items() if entry.column is not None}
+    incomplete = [name for name in missing if missing[name]]
+    # Other sites may lack values that this one has, most often measurements.
+    singles = sorted(missing, key=lambda name: not isinstance(entries[name].column, NumericColumn))
+    if len(singles) > SINGLE_COHORTS_MAX:
+        singles = sorted(singles, key=lambda name: not missing[name])[:SINGLE_COHORTS_MAX]
+    groups: list[tuple[str, ...]] = [(name,) for name in singles]
+    if len(incomplete) <= COMBINED_COLUMNS_MAX:
+        groups += [group for size in range(2, len(incomplete) + 1) for group in combinations(incomplete, size)]
+    cohorts = {ALL: Cohort()}
+    for group in groups:
+        cohorts[cohort_name(cohorts, (), group)] = Cohort(complete=group)
+    if len(mostly_present := tuple(name for name in missing if 2 * missing[name] < rows)) > 1:
+        cohorts["complete"] = Cohort(complete=mostly_present)
+    return cohorts

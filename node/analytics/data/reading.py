@@ -1,0 +1,297 @@
+"""Reads a site's table against a plan. A value that doesn't fit is an error with a remedy; it never becomes missing.
+
+Messages quote values, so they are for the data owner only.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from node.analytics.data.choices import NO_CHOICES, Choices, option
+from node.analytics.data.values import is_code, match_levels, number_text, off_grid, spelling_key, suspected_codes
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.names import closest, listed
+from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
+from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.tables import Rows, TableSource, as_text, column_names, is_na, open_rows, plain, typed
+from node.tables.read_as import AUTO_DETECT, ReadAs
+
+UNDECLARED_CODE = -2
+PROBLEMS_MAX = 20
+_SHOWN_CHARACTERS_MAX = 40
+_AMEND = "lepton study amend --data FILE"
+
+
+@dataclass(frozen=True, slots=True)
+class SiteRows:
+    """A site's table."""
+
+    frame: Frame
+    """Every row of the file."""
+    kept: NDArray[np.bool_]
+    """The rows that the owner did not drop."""
+    notes: tuple[str, ...]
+
+
+class NumberReader:
+    """Collects a numeric column, batch by batch."""
+
+    def __init__(self, name: str, column: NumericColumn, codes: Sequence[str], rows: int) -> None:
+        self.name, self.column = name, column
+        self.values = np.full(rows, np.nan)
+        self.coded: Counter[str] = Counter()
+        """The number of rows with each missing code."""
+        self.first_text: tuple[int, str] | None = None
+        """The row and the text of the first cell that is not a number."""
+        self.first_off_grid: tuple[int, float] | None = None
+        self._numbers = {number: code for code in codes if (number := as_number(code)) is not None}
+        self._texts = {spelling_key(code): code for code in codes}
+
+    def add(self, cells: Any, rows: NDArray[np.int64], start: int) -> None:
+        numbers = self.values[start : start + len(rows)]
+        numbers[:] = self._parse(cells, rows)
+        numbers += 0.0
+        for number, code in self._numbers.items():
+            is_coded = numbers == number
+            self.coded[code] += int(is_coded.sum())
+            numbers[is_coded] = np.nan
+        if self.column.resolution is not None and self.first_off_grid is None:
+            wrong = np.flatnonzero(off_grid(numbers, self.column.resolution))
+            self.first_off_grid = (int(rows[wrong[0]]), float(numbers[wrong[0]])) if len(wrong) else None
+
+    def _parse(self, cells: Any, rows: NDArray[np.int64]) -> Any:
+        if pa.types.is_string(cells.type) and (numbers := _cast_numbers(cells)) is not None:
+            return numbers
+        if pa.types.is_boolean(cells.type):
+            cells = cells.cast(pa.int8())
+        values, invalid = typed("number", cells)
+        at = pc.indices_nonzero(invalid)
+        if self.first_text is None:
+            texts = pc.fill_null(as_text(cells.take(at)), str(cells.type))
+            for entry in pc.value_counts(texts).to_pylist():
+                text = entry["values"]
+                if (code := self._texts.get(spelling_key(text))) is None:
+                    self.first_text = (int(rows[at[pc.index(texts, text).as_py()].as_py()]), text)
+                    break
+                self.coded[code] += entry["counts"]
+        return values.to_numpy(zero_copy_only=False)
+
+    def problems(self, k: int) -> list[str]:
+        problems = []
+        if self.first_text is not None:
+            row, text = self.first_text[0], self.first_text[1][:_SHOWN_CHARACTERS_MAX]
+            problems.append(
+                f"{self.name}: {text!r} in row {row} is not a number. Correct it, "
+                f"or if it means missing, pass {option('--missing', self.name, text)}"
+            )
+        if self.first_off_grid is not None:
+            row, number = self.first_off_grid
+            problems.append(
+                f"{self.name}: {number_text(number)} in row {row} does not fit the resolution "
+                f"{self.column.resolution:g}. To change the resolution, run: {_AMEND}"
+            )
+        return problems
+
+
+class LevelReader:
+    """Collects a categorical column, batch by batch."""
+
+    def __init__(self, name: str, column: CategoricalColumn, codes: Sequence[str], rows: int) -> None:
+        self.name, self.column = name, column
+        self.values = np.full(rows, MISSING_CODE, np.int16)
+        self.coded: Counter[str] = Counter()
+        """The number of rows with each missing code."""
+        self.undeclared: Counter[str] = Counter()
+        """The number of rows with each other value. It stops growing at `LEVELS_MAX` + 1 values."""
+        self._codes = codes
+
+    def add(self, cells: Any, rows: NDArray[np.int64], start: int) -> None:
+        texts = as_text(cells)
+        if texts.null_count != cells.null_count:
+            raise AnalyticsError(f"{self.name} has the type {cells.type}: convert it to text")
+        encoded = texts.dictionary_encode()
+        distinct = encoded.dictionary.to_pylist()
+        indices = pc.fill_null(encoded.indices, len(distinct)).to_numpy()
+        counts = np.bincount(indices, minlength=len(distinct)).tolist()
+        codes = {spelling_key(code): code for code in self._codes}
+        table = np.full(len(distinct) + 1, MISSING_CODE, np.int16)
+        for at, (text, level) in enumerate(zip(distinct, match_levels(self.column.levels, distinct), strict=True)):
+            code = codes.get(spelling_key(text))
+            if code is not None and (code == text or text not in self.column.levels):
+                self.coded[code] += counts[at]
+            elif level is not None:
+                table[at] = level
+            else:
+                table[at] = UNDECLARED_CODE
+                if text in self.undeclared or len(self.undeclared) <= LEVELS_MAX:
+                    self.undeclared[text] += counts[at]
+        self.values[start : start + len(rows)] = table[indices]
+
+    def problems(self, k: int) -> list[str]:
+        name, problems = self.name, []
+        codes = [text for text in self.undeclared if means_missing(text, self.column)]
+        common = [text for text, rows in self.undeclared.items() if rows >= k and text not in codes]
+        rare = [text for text, rows in self.undeclared.items() if rows < k and text not in codes]
+        if codes:
+            options = " ".join(option("--missing", name, code) for code in codes)
+            problems.append(
+                f"{name}: undeclared {_levels(codes)}. For a missing value, pass {options}; "
+                f"for a level, run: lepton study amend {option('--level', name, codes[0])}"
+            )
+        if are_counts(self.column, [*common, *rare]):
+            problems.append(
+                f"{name}: undeclared {_levels([*common, *rare])}. If the column is a count, "
+                f"run: lepton study amend {option('--numeric', name)}"
+            )
+        if common:
+            problems.append(
+                f"{name}: undeclared {_levels(common)}; the study has {listed(self.column.levels)}. "
+                f"Recode other spellings with `lepton data convert`. To add new levels, run: {_AMEND}"
+            )
+        if rare:
+            problems.append(
+                f"{name}: undeclared {_levels(rare)}, with fewer than {k} rows here. Levels are public, so only add a "
+                f"standard category: lepton study amend {option('--level', name, rare[0][:_SHOWN_CHARACTERS_MAX])}. "
+                f"Or pass {option('--drop-undeclared', name)} to drop those rows, "
+                f"or {option('--omit', name)} to take part without the column"
+            )
+        return problems
+
+
+Reader = NumberReader | LevelReader
+
+
+def read_rows(
+    source: TableSource, plan: Plan, choices: Choices = NO_CHOICES, read_as: ReadAs = AUTO_DETECT
+) -> SiteRows:
+    """Read the plan's columns. Raises `TableError`, or `AnalyticsError` with every problem and its remedy."""
+    rows, readers = read_columns(source, plan, choices, read_as)
+    problems = [_absent(name, source, plan) for name in plan.columns if name not in (*rows.names, *choices.omit)]
+    for name, reader in readers.items():
+        if name not in choices.drop_undeclared:
+            problems += reader.problems(plan.k)
+    if problems:
+        more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
+        raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *problems[:PROBLEMS_MAX], *more]))
+    frame = Frame(
+        rows.count,
+        {name: reader.values for name, reader in readers.items() if isinstance(reader, NumberReader)},
+        {name: reader.values for name, reader in readers.items() if isinstance(reader, LevelReader)},
+    )
+    kept = np.ones(frame.rows, np.bool_)
+    for name in choices.drop_incomplete:
+        kept &= is_present(frame, name)
+    for name in choices.drop_undeclared:
+        is_undeclared = frame.codes[name] == UNDECLARED_CODE
+        kept &= ~is_undeclared
+        frame.codes[name][is_undeclared] = MISSING_CODE
+    notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
+    return SiteRows(frame, kept, tuple(notes))
+
+
+def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
+    """Read the plan's columns without judging them. An absent column is all missing."""
+    for name in (*choices.missing, *choices.omit, *choices.drop_incomplete):
+        plan.column(name)
+    for name in choices.drop_undeclared:
+        plan.categorical(name)
+    wanted = [name for name in plan.columns if name not in choices.omit]
+    texts = {name: column.levels for name, column in plan.columns.items() if isinstance(column, CategoricalColumn)}
+    rows = open_rows(source, columns=wanted, texts=texts, only=True, read_as=read_as)
+    require_readable(rows, source)
+    readers: dict[str, Reader] = {}
+    for name, column in plan.columns.items():
+        codes = (*column.missing, *choices.missing.get(name, ()))
+        if isinstance(column, NumericColumn):
+            readers[name] = NumberReader(name, column, codes, rows.count)
+        else:
+            readers[name] = LevelReader(name, column, codes, rows.count)
+    start = 0
+    for batch in rows.batches:
+        if start + len(batch.rows) <= rows.count:
+            for name in rows.names:
+                readers[name].add(plain(batch.cells.column(name)), batch.rows, start)
+        start += len(batch.rows)
+    if start != rows.count:
+        raise AnalyticsError(f"{source.name} changed while it was read: try again")
+    return rows, readers
+
+
+def require_readable(rows: Rows, source: TableSource) -> None:
+    """Raise `AnalyticsError` unless the table has rows, and all can be read."""
+    if rows.broken is not None:
+        raise AnalyticsError(
+            f"{source.name}, row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it"
+        )
+    if not rows.count:
+        raise AnalyticsError(f"{source.name} has no rows below the header: choose another file")
+
+
+def is_present(frame: Frame, column: str) -> NDArray[np.bool_]:
+    """The rows that have a value in a column."""
+    mask: NDArray[np.bool_] = (
+        ~np.isnan(frame.numbers[column]) if column in frame.numbers else frame.codes[column] != MISSING_CODE
+    )
+    return mask
+
+
+def means_missing(text: str, column: CategoricalColumn) -> bool:
+    """Whether an undeclared value looks like a missing code. A 9 after the levels 1 to 8 doesn't."""
+    number = as_number(text)
+    if number is None:
+        return is_na(text)
+    return is_code(text) and (
+        number < 0 or not {as_number(level) for level in column.levels} & {number - 1, number + 1}
+    )
+
+
+def are_counts(column: CategoricalColumn, undeclared: Sequence[str]) -> bool:
+    """Whether a column that was drafted as 0 and 1 has other numbers at this site."""
+    return column.levels == ("0", "1") and bool(undeclared) and all(as_number(text) is not None for text in undeclared)
+
+
+def _cast_numbers(cells: Any) -> Any:
+    """Parse text in which every cell is a finite number, several times as fast as `typed`; otherwise return None."""
+    try:
+        values = cells.cast(pa.float64())
+    except pa.ArrowInvalid:
+        return None
+    numbers = values.to_numpy(zero_copy_only=False)
+    return numbers if np.isfinite(numbers).sum() == len(cells) - cells.null_count else None
+
+
+def _absent(name: str, source: TableSource, plan: Plan) -> str:
+    similar = closest(name, [other for other in column_names(source) if other not in plan.columns])
+    rename = f"If it is {similar!r}, rename that" if similar else "Add it"
+    return f"{name}: there is no such column. {rename}, or pass {option('--omit', name)} to take part without it"
+
+
+def _levels(texts: Sequence[str]) -> str:
+    return ("level " if len(texts) == 1 else "levels ") + listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts)
+
+
+def _code_notes(reader: Reader) -> list[str]:
+    name = reader.name
+    notes = [f"{name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()]
+    if isinstance(reader, NumberReader):
+        codes = suspected_codes(reader.values)
+        if len(reader.values) and is_code(text := number_text(reader.values[0])):
+            codes |= {text: len(reader.values)} if (reader.values == reader.values[0]).all() else {}
+        notes += [
+            f"{name}: {code} in {rows_text(rows)} looks like a missing code, but is read as a value. "
+            f"If it means missing, pass {option('--missing', name, code)}"
+            for code, rows in codes.items()
+        ]
+    return notes
+
+
+def rows_text(rows: int) -> str:
+    """Such as `1 row` or `1,200 rows`."""
+    return "1 row" if rows == 1 else f"{rows:,} rows"

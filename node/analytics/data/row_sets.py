@@ -1,0 +1,83 @@
+"""Sets of a file's rows as the bits of an integer, and the rules about their sizes and differences."""
+
+import hashlib
+import zlib
+from collections.abc import Iterable
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError
+
+RowSet: TypeAlias = int
+"""Bit i is set if the set has row i."""
+
+_DIGEST_BYTES = 16
+
+
+def from_mask(mask: NDArray[np.bool_]) -> RowSet:
+    """The rows in which the mask is true."""
+    return int.from_bytes(np.packbits(mask, bitorder="little").tobytes(), "little")
+
+
+def to_mask(rows: RowSet, length: int) -> NDArray[np.bool_]:
+    """The mask of a set, in a file with that many rows."""
+    return np.unpackbits(np.frombuffer(_to_bytes(rows), np.uint8), count=length, bitorder="little").view(np.bool_)
+
+
+def is_small(rows: RowSet, k: int) -> bool:
+    """Whether a set has 1 to k - 1 rows."""
+    return 0 < rows.bit_count() < k
+
+
+def small_difference(first: RowSet, second: RowSet, k: int) -> int:
+    """The number of rows that only one of the sets has, if that is 1 to k - 1 for either; otherwise 0."""
+    both = first & second
+    return next((only.bit_count() for only in (first ^ both, second ^ both) if is_small(only, k)), 0)
+
+
+def trimmed(rows: RowSet, others: Iterable[RowSet], k: int) -> RowSet:
+    """Remove rows until the set is not small, and has no small difference from any other. The empty set qualifies."""
+    others = list(others)
+    while True:
+        before = rows
+        for other in others:
+            if is_small(rows & ~other, k):
+                rows &= other
+            if is_small(lacking := other & ~rows, k):
+                rows &= ~_sample(rows & other, k - lacking.bit_count())
+        if is_small(rows, k):
+            return 0
+        if rows == before:
+            return rows
+
+
+def digest(rows: RowSet) -> bytes:
+    """Identifies a set."""
+    return hashlib.sha256(_to_bytes(rows)).digest()[:_DIGEST_BYTES]
+
+
+def encode_record(untrimmed: RowSet, rows: RowSet) -> bytes:
+    """The stored form of a cohort: at most about one bit for each row of the file."""
+    return digest(untrimmed) + zlib.compress(_to_bytes(rows))
+
+
+def decode_record(record: bytes) -> tuple[bytes, RowSet]:
+    """The digest of the untrimmed cohort, and the rows that were used."""
+    try:
+        return record[:_DIGEST_BYTES], int.from_bytes(zlib.decompress(record[_DIGEST_BYTES:]), "little")
+    except zlib.error as error:
+        raise AnalyticsError("the record of earlier cohorts is damaged: restore the folder from a backup") from error
+
+
+def _to_bytes(rows: RowSet) -> bytes:
+    # numpy doesn't pad an empty array with zeros when it unpacks it.
+    return rows.to_bytes(rows.bit_length() // 8 + 1, "little")
+
+
+def _sample(rows: RowSet, count: int) -> RowSet:
+    """A repeatable sample. It is not simply the last rows, because files are often sorted."""
+    indices = np.flatnonzero(to_mask(rows, rows.bit_length()))
+    ranks = np.frombuffer(hashlib.shake_128(_to_bytes(rows)).digest(8 * len(indices)), "<u8")
+    return sum(1 << int(index) for index in indices[np.argsort(ranks, kind="stable")[:count]])

@@ -1,0 +1,56 @@
+"""Parses the conditions of cohorts. They have a closed grammar, and are never evaluated as code.
+
+    condition = column ("==" | "!=" | "<" | "<=" | ">" | ">=") value | column ["not"] "in" "[" value {"," value} "]"
+
+A column may be in backticks and a value in quotes. They must be if they contain an operator or a quote.
+"""
+
+import re
+from dataclasses import dataclass
+
+from node.analytics.errors import AnalyticsError
+
+CONDITION_CHARACTERS_MAX = 1_000
+ORDERINGS = ("<", "<=", ">", ">=")
+
+_CONDITION = re.compile(
+    r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))"
+    r"(?:\s*(?P<operator>[<>=!]=|[<>=])(?P<value>.*)|\s(?P<negated>not\s+)?in\s*\[(?P<values>.*)\])"
+)
+_VALUE = r"""\s*+("[^"]*"|'[^']*'|[^"'<>=!&|,\s][^"'<>=!&|,]*+)\s*+"""
+_NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A test of one column. A row with a missing value fails it, whatever the operator."""
+
+    column: str
+    operator: str
+    """`in`, `not in`, or one of `ORDERINGS`. Equality is `in` with one value."""
+    values: tuple[str, ...]
+
+
+def parse_condition(text: str) -> Condition:
+    """Raises `AnalyticsError`."""
+    match = _CONDITION.fullmatch(text.strip()) if len(text) <= CONDITION_CHARACTERS_MAX else None
+    if match is not None:
+        column = match["quoted"] or match["bare"].strip()
+        if match["operator"] and re.fullmatch(_VALUE, match["value"]):
+            operator = {"=": "in", "==": "in", "!=": "not in"}.get(match["operator"], match["operator"])
+            return Condition(column, operator, _values(match["value"]))
+        if match["values"] and re.fullmatch(f"{_VALUE}(?:,{_VALUE})*+", match["values"]):
+            return Condition(column, "not in" if match["negated"] else "in", _values(match["values"]))
+    raise AnalyticsError(
+        f"invalid condition {text[:100]!r}: write one comparison for each condition, "
+        "such as age >= 65, sex == 'Female', stage in ['I', 'II'] or `BMI>30` == 1"
+    )
+
+
+def as_number(text: str) -> float | None:
+    """The value of a finite decimal number; None for any other text."""
+    return float(text) if _NUMBER.fullmatch(text) and abs(float(text)) != float("inf") else None
+
+
+def _values(text: str) -> tuple[str, ...]:
+    return tuple(value[1:-1] if value[0] in "\"'" else value.strip() for value in re.findall(_VALUE, text))
