@@ -3,7 +3,6 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.reading import is_present
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import Condition, parse_condition
@@ -18,9 +17,9 @@ def cohort_mask(plan: Plan, name: str, frame: Frame) -> NDArray[np.bool_]:
     cohort = plan.cohort(name)
     mask = np.ones(frame.rows, np.bool_)
     for column in cohort.complete:
-        mask &= is_present(frame, column)
+        mask &= frame.present(column)
     for condition in map(parse_condition, cohort.where):
-        mask &= is_present(frame, condition.column) & _holds(plan, condition, frame)
+        mask &= frame.present(condition.column) & _holds(plan, condition, frame)
     return mask
 
 
@@ -42,7 +41,7 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
         values.flags.writeable = False
     selected = Frame(rows, numbers, codes, frame.excluded + frame.rows - rows)
     for name in query.complete_columns:
-        if not is_present(selected, name).all():
+        if not selected.present(name).all():
             raise Blocked(
                 Rule.DOMAIN,
                 f"cohort {query.cohort!r} has missing values in {name!r}: choose a cohort that is complete in it",

@@ -187,7 +187,7 @@ def read_rows(
     )
     kept = np.ones(frame.rows, np.bool_)
     for name in choices.drop_incomplete:
-        kept &= is_present(frame, name)
+        kept &= frame.present(name)
     for name in choices.drop_undeclared:
         is_undeclared = frame.codes[name] == UNDECLARED_CODE
         kept &= ~is_undeclared
@@ -232,14 +232,6 @@ def require_readable(rows: Rows, source: TableSource) -> None:
         )
     if not rows.count:
         raise AnalyticsError(f"{source.name} has no rows below the header: choose another file")
-
-
-def is_present(frame: Frame, column: str) -> NDArray[np.bool_]:
-    """The rows that have a value in a column."""
-    mask: NDArray[np.bool_] = (
-        ~np.isnan(frame.numbers[column]) if column in frame.numbers else frame.codes[column] != MISSING_CODE
-    )
-    return mask
 
 
 def means_missing(text: str, column: CategoricalColumn) -> bool:

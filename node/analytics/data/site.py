@@ -12,7 +12,7 @@ import numpy as np
 from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohorts import cohort_mask, select_rows
-from node.analytics.data.reading import SiteRows, is_present, read_rows, rows_text
+from node.analytics.data.reading import SiteRows, read_rows, rows_text
 from node.analytics.data.row_sets import RowSet, from_mask, is_small, small_difference
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
@@ -109,7 +109,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
     declared = {name: from_mask(cohort_mask(plan, name, frame)) & kept for name in plan.cohorts}
     vetoes = _vetoes(declared, kept, used, plan.k)
     cohorts = {name: (rows, rows) for name, rows in declared.items() if name not in vetoes}
-    missing = {name: from_mask(~is_present(frame, name)) & kept for name in plan.columns}
+    missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
     notes = [*table.notes, *_column_notes(table, missing, plan.k)]
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results count them as excluded")
