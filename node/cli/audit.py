@@ -99,6 +99,9 @@ def show_audit(report: dict[str, Any]) -> None:
 
 def _access_row(use: dict[str, Any]) -> tuple[object, ...]:
     decided, ended = use["decided"], use["ended"]
+    jobs = [job["job"][:12] for job in use["trained"]]
+    if "analysed" in use:
+        jobs.append(f"queries: {sum(bool(entry['query']) for entry in use['analysed'])}")
     return (
         use["data"],
         use["recipient"],
@@ -109,7 +112,7 @@ def _access_row(use: dict[str, Any]) -> tuple[object, ...]:
         "" if ended is None else f"block {ended['height']}",
         use["at_head"],
         ", ".join(f"block {fetch['height']}" for fetch in use["fetched"]),
-        " ".join(f"{job['job'][:12]}" for job in use["trained"]),
+        " ".join(jobs),
     )
 
 

@@ -21,10 +21,10 @@ def digest_of(number):
 
 
 class StudyBench:
-    """A proposed study with `owners` data owners and an analyst without data."""
+    """A proposed study with `count` data owners and an analyst without data."""
 
-    def __init__(self, owners=3, protocol=LATEST, **changes):
-        self.owners = tuple(OrgId(f"m{at}") for at in range(owners))
+    def __init__(self, count=3, protocol=LATEST, **changes):
+        self.owners = tuple(sorted(OrgId(f"m{at}") for at in range(count)))
         self.bench = ContractBench(studies.STUDIES, [*self.owners, ANALYST, "outsider"], protocol=protocol)
         terms = studies.StudyTerms("heart", "tests", self.owners, (ANALYST,), ("count",), 100, DAY_MS, b"plan")
         self.terms = replace(terms, **changes)

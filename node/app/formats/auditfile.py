@@ -105,6 +105,7 @@ def _row(row: Row) -> dict[str, Any]:
 
 
 def _use(use: Use) -> dict[str, Any]:
+    analysed = [{**(_location(row) or {}), "query": row.job.hex()} for row in use.analysed]
     return {
         "basis": use.basis.hex(),
         "data": use.data,
@@ -120,6 +121,8 @@ def _use(use: Use) -> dict[str, Any]:
         "at_head": use.now,
         "fetched": [_location(row) for row in use.fetched],
         "trained": [{**(_location(row) or {}), "job": row.job.hex()} for row in use.trained],
+        # Files are compared with this result, and those from before studies have no such key.
+        **({"analysed": analysed} if analysed else {}),
     }
 
 

@@ -11,12 +11,13 @@ from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
 from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of, settlements
-from node.ledger.contracts import access, agreements, privacy, sharing
+from node.ledger.contracts import access, agreements, privacy, sharing, studies
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.training import JobEvent, ProposeJob
 from node.ledger.inclusion import ProvenTransaction
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
+_STATISTICS = "statistics"
 _DECIDED = ("granted", "refused")
 _GRANT_CALLS = ("access.request", "sharing.authorize")
 _JOB_CALLS = ("training.propose", "training.propose-with-aggregation", "training.propose-with-early-start")
@@ -84,17 +85,24 @@ class Use:
     """Its state at the end of the audit, if that is proven."""
     fetched: list[Row] = field(default_factory=list)
     trained: list[Row] = field(default_factory=list)
+    analysed: list[Row] = field(default_factory=list)
+    """The approvals of studies and of their queries."""
 
 
 def rows(audit: Audit) -> list[Row]:
     """All transactions of the audit, in order."""
     bases: dict[bytes, Row] = {}
+    queries: set[bytes] = set()
     audit_rows = []
     for block in audit.blocks:
         for entry in block.entries:
             row = _row(block.certified.header, entry)
             for settlement in settlements(audit.subject, entry.receipt):
                 row = _with_settlement(row, settlement)
+            if row.call == "studies.ask":
+                queries.add(row.transaction)
+            elif row.job in queries:
+                row = replace(row, operation=_STATISTICS)
             audit_rows.append(_with_basis(row, bases.get(row.basis)))
             if row.call in _GRANT_CALLS and row.accepted:
                 bases[row.basis] = audit_rows[-1]
@@ -105,7 +113,9 @@ def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
     """The uses of data in these rows, in the order of their requests."""
     uses_by_id: dict[bytes, Use] = {}
     for row in audit_rows:
-        if row.accepted and row.call in _HANDLERS:
+        if row.accepted and row.operation == _STATISTICS and row.used:
+            _analyse(uses_by_id, row)
+        elif row.accepted and row.call in _HANDLERS:
             _HANDLERS[row.call](uses_by_id, row)
     # By key, so that requests come before agreements.
     for status in sorted(audit.statuses, key=lambda status: status.key):
@@ -135,6 +145,8 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
     # Before its protocol version, the method is unknown, and releases without it must derive the same row.
     if isinstance(payload, ProposeJob) and receipt.code != "unknown-method":
         row = replace(row, job=row.transaction, purpose=payload.terms.purpose)
+    if body.contract == studies.CONTRACT and payload is not None:
+        row = _with_study(row, payload)
     for emitted in receipt.events:
         event = event_of(emitted.contract, emitted.body)
         if isinstance(event, JobEvent) and emitted.name == LEFT_OUT:
@@ -151,6 +163,14 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
                 words=row.words or ("" if row.call == "access.fetch" else event.words),
             )
     return row
+
+
+def _with_study(row: Row, payload: Any) -> Row:
+    """Name the study that a call concerns, and the query that it asks."""
+    study = getattr(payload, "study", row.transaction)
+    words = ": ".join(filter(None, (f"study {study.hex()[:12]}", getattr(payload, "name", row.words))))
+    job = row.transaction if isinstance(payload, studies.Ask) else b""
+    return replace(row, operation=_STATISTICS, job=job, words=words)
 
 
 def _with_settlement(row: Row, settlement: privacy.Settlement) -> Row:
@@ -252,6 +272,12 @@ def _train(uses_by_id: dict[bytes, Use], row: Row) -> None:
             used.basis or used.data.encode(), Use(used.basis, used.data, row.org) if used.basis else own
         )
         use.trained.append(row)
+
+
+def _analyse(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    for used in row.used:
+        use = Use(used.basis, used.data, row.org, operation="" if used.basis else _STATISTICS)
+        uses_by_id.setdefault(used.basis or f"{used.data} {_STATISTICS}".encode(), use).analysed.append(row)
 
 
 _OPEN = ("", *(state.name.lower() for state in (access.State.WAITING, access.State.GRANTED)))

@@ -1,7 +1,7 @@
 """Selects the transactions that concern a data set or an organisation, including refused ones.
 
 A transaction concerns it if its payload or events name it, or the id of an earlier transaction that concerned it, such
-as a request, an agreement or a job.
+as a request, an agreement, a job or a study.
 """
 
 import dataclasses
@@ -10,12 +10,12 @@ from typing import Any
 
 from node.base.codec import DecodeError, decode
 from node.base.types import OrgId, Receipt, Transaction, data_owner
-from node.ledger.contracts import privacy
+from node.ledger.contracts import privacy, studies
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.contracts.training import Approve, ApproveSecure, JobEvent
 
-AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "training")
+AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "studies", "training")
 """The contracts whose transactions are about data."""
 _JOB_METHODS = (
     "propose-job",
@@ -67,11 +67,14 @@ class Concern:
             self._ids.add(transaction.id)
             if isinstance(payload, Approve):
                 self._ids.add(payload.job)
+            if isinstance(payload, studies.Approve):
+                self._ids.add(payload.study)
         return True
 
     def _is_about(self, transaction: Transaction, receipt: Receipt, named: "_Named") -> bool:
         body = transaction.body
-        if body.contract not in AUDITED:
+        # Before its protocol version, a contract is unknown, and releases without it must select the same.
+        if body.contract not in AUDITED or receipt.code == "unknown-contract":
             return False
         if body.contract == "training":
             # The last approval of a job starts it, and may leave out a member that uses the subject's data.

@@ -21,7 +21,7 @@ from node.cli.proof import merge_audit_parts, show_verified
 from node.edge.storage import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
 from node.ledger.audit import Audit, ProvenEntry, Subject, claims, joined, rows, verify_audit
-from node.ledger.contracts import training
+from node.ledger.contracts import studies, training
 from node.ledger.contracts.access import Ask, Fetch, Grant, Refuse, Revoke
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.membership import Leave
@@ -616,3 +616,32 @@ def test_propose_job_names_no_job_before_its_protocol_version(tmp_path_factory: 
         (row,) = rows(next(gather(reader, Subject("", "bob"))))
 
     assert (row.code, row.job, row.purpose) == ("unknown-method", b"", "")
+
+
+def test_studies_and_their_queries_are_uses_of_a_data_set(tmp_path_factory: pytest.TempPathFactory) -> None:
+    story = Chain("ada", "bob")
+    story.call("ada", "sharing", "register", Register("rows", FIRST))
+    terms = studies.StudyTerms("heart", "research", PARTIES[:1], PARTIES[1:], (), 5, GENESIS_TIME_MS + 10**9, b"{}")
+    story.call("bob", "studies", "propose", dataclasses.replace(terms, name="unrelated"))
+    study = story.call("bob", "studies", "propose", terms).id
+    used = (Used("ada/rows", 1, None),)
+    story.call("ada", "studies", "approve", studies.Approve(study, FIRST, 10, used))
+    query = story.call("bob", "studies", "ask", studies.Ask(study, "count", 2, b"{}")).id
+    story.call("ada", "training", "approve", Approve(query, FIRST, 10, used))
+    story.call("ada", "studies", "withdraw", studies.Withdraw(study, "no consent"))
+
+    for reader in reading(story, tmp_path_factory):
+        audit = next(gather(reader, ROWS))
+
+    verify_audit(story.founding.genesis, audit, verify_hash)
+    name = f"study {study.hex()[:12]}"
+    assert [(row.call, row.operation, row.words) for row in rows(audit)[1:]] == [
+        ("studies.propose", "statistics", f"{name}: heart"),
+        ("studies.approve", "statistics", name),
+        ("studies.ask", "statistics", f"{name}: count"),
+        ("training.approve", "statistics", ""),
+        ("studies.withdraw", "statistics", f"{name}: no consent"),
+    ]
+    (use,) = readable_audit(audit)["access"]
+    assert (use["operation"], use["trained"]) == ("statistics", [])
+    assert [entry["query"] for entry in use["analysed"]] == ["", query.hex()]
