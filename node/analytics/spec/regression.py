@@ -1,25 +1,141 @@
-"""Regression queries. The analyst's client parses the formula into terms."""
+"""Regression queries. The analyst's client parses the formula into terms, which every member validates."""
 
-from typing import Literal
+import re
+from abc import abstractmethod
+from typing import Annotated, Final, Literal, TypeAlias
+
+from pydantic import Field
 
 from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.fields import Name, Strict
+
+TERMS_MAX: Final = 200
+DEGREE_MAX: Final = 3
+STRATA_COLUMNS_MAX: Final = 3
+
+Family: TypeAlias = Literal["gaussian", "binomial", "poisson"]
+Ties: TypeAlias = Literal["efron", "breslow"]
+Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor"]
+
+_LABELS: Final = {
+    "none": "{}",
+    "log": "log({})",
+    "sqrt": "sqrt({})",
+    "square": "I({}^2)",
+    "cube": "I({}^3)",
+    "factor": "factor({})",
+}
+_SYNTACTIC: Final = re.compile(r"(?:[^\W\d_]|\.(?!\d))[\w.]*")
+_RESERVED: Final = re.compile(r"if|else|repeat|while|function|for|in|next|break|TRUE|FALSE|NULL|Inf|NaN|NA")
 
 
-class Glm(BaseQuery):
-    """A generalized linear model."""
+def quote(column: str) -> str:
+    """A column's name as R writes it in a formula."""
+    if _SYNTACTIC.fullmatch(column) and not _RESERVED.fullmatch(column):
+        return column
+    return "`" + column.replace("\\", "\\\\").replace("`", "\\`") + "`"
+
+
+class Variable(Strict):
+    """A column, or a function of one."""
+
+    column: Name
+    transform: Transform = "none"
+
+    @property
+    def label(self) -> str:
+        """R's name, such as `log(age)`."""
+        return _LABELS[self.transform].format(quote(self.column))
+
+    @property
+    def power(self) -> int:
+        """What the variable adds to a term's degree."""
+        return {"square": 2, "cube": 3}.get(self.transform, 1)
+
+
+Term: TypeAlias = Annotated[tuple[Variable, ...], Field(min_length=1, max_length=DEGREE_MAX)]
+"""A main effect, or an interaction of several variables."""
+
+
+def term_label(term: Term) -> str:
+    """R's name, such as `age:sex`."""
+    return ":".join(variable.label for variable in term)
+
+
+class Regression(BaseQuery):
+    """What all models have in common."""
+
+    terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
+    """In R's order: main effects first."""
+    references: dict[Name, Name] = Field(default_factory=dict, max_length=TERMS_MAX)
+    """Reference levels other than the first."""
+
+    @property
+    def variables(self) -> tuple[Variable, ...]:
+        """The distinct variables of the terms."""
+        return tuple(dict.fromkeys(variable for term in self.terms for variable in term))
+
+    @property
+    @abstractmethod
+    def outcome_columns(self) -> tuple[str, ...]:
+        """The columns on the left of the formula."""
+
+    @property
+    @abstractmethod
+    def formula(self) -> str:
+        """The model in R's notation, with its terms expanded."""
+
+
+class Glm(Regression):
+    """A generalized linear model with the canonical link."""
 
     kind: Literal["glm"] = "glm"
+    family: Family = "gaussian"
+    response: Variable
+    intercept: bool = True
+    exposure: Name | None = None
+    """The column in `offset(log(column))`."""
+    robust: bool = False
+    """Whether the standard errors are HC0 sandwich estimates."""
+
+    @property
+    def outcome_columns(self) -> tuple[str, ...]:
+        return (self.response.column,)
 
     @property
     def columns(self) -> tuple[str, ...]:
-        return ()
+        exposure = () if self.exposure is None else (self.exposure,)
+        return tuple(dict.fromkeys((self.response.column, *(each.column for each in self.variables), *exposure)))
+
+    @property
+    def formula(self) -> str:
+        parts = [*([] if self.intercept else ["0"]), *map(term_label, self.terms)]
+        offset = [] if self.exposure is None else [f"offset(log({quote(self.exposure)}))"]
+        return f"{self.response.label} ~ {' + '.join(parts + offset) or '1'}"
 
 
-class Cox(BaseQuery):
+class Cox(Regression):
     """A Cox proportional hazards model, stratified by site."""
 
     kind: Literal["cox"] = "cox"
+    start: Name | None = None
+    """The time of entry. A row is at risk after it."""
+    time: Name
+    event: Name
+    strata: tuple[Name, ...] = Field(default=(), max_length=STRATA_COLUMNS_MAX)
+    """Columns that divide each site into further strata."""
+    ties: Ties = "efron"
+
+    @property
+    def outcome_columns(self) -> tuple[str, ...]:
+        return (self.time, self.event) if self.start is None else (self.start, self.time, self.event)
 
     @property
     def columns(self) -> tuple[str, ...]:
-        return ()
+        return tuple(dict.fromkeys((*self.outcome_columns, *(each.column for each in self.variables), *self.strata)))
+
+    @property
+    def formula(self) -> str:
+        strata = f"strata({', '.join(['site', *map(quote, self.strata)])})"
+        right = " + ".join([*map(term_label, self.terms), strata])
+        return f"Surv({', '.join(map(quote, self.outcome_columns))}) ~ {right}"

@@ -1,0 +1,126 @@
+"""Validates a model against a plan. The client does it for its messages, and every member because it trusts nobody."""
+
+from collections.abc import Sequence
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.formula.levels import declared_levels, is_factor, level_numbers
+from node.analytics.spec.formula.syntax import unknown_column
+from node.analytics.spec.plan import SITE, NumericColumn, Plan
+from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, quote, term_label
+
+
+def check_model(query: Glm | Cox, plan: Plan) -> None:
+    """Raise `AnalyticsError` unless the plan permits the model."""
+    known = [*plan.columns, SITE]
+    for name in (*query.columns, *query.references):
+        if name not in known:
+            raise AnalyticsError(unknown_column(name, known))
+    check_terms(query.terms)
+    for variable in query.variables:
+        _check_variable(variable, plan)
+        if variable.column in query.outcome_columns and not (isinstance(query, Cox) and variable.column == query.start):
+            raise AnalyticsError(f"{variable.column} is on both sides of the formula. Remove it from the right.")
+    if isinstance(query, Glm):
+        _check_glm(query, plan)
+    else:
+        _check_cox(query, plan)
+    for name, level in query.references.items():
+        _check_reference(query, plan, name, level)
+
+
+def check_terms(terms: Sequence[Term]) -> None:
+    """Raise `AnalyticsError` for a term of too high a degree, or for terms that no formula gives."""
+    for term in terms:
+        if (degree := sum(variable.power for variable in term)) > DEGREE_MAX:
+            raise AnalyticsError(
+                f"Term {term_label(term)} has degree {degree}, and the limit is {DEGREE_MAX}, because high powers "
+                f"single out extreme rows. Remove it, for example with `- {term_label(term)}`."
+            )
+    sizes = [len(set(term)) for term in terms]
+    if sorted(sizes) != list(map(len, terms)) or len(set(map(frozenset, terms))) < len(terms):
+        raise AnalyticsError("The model repeats a term or a variable, or has an interaction before a main effect.")
+
+
+def _check_variable(variable: Variable, plan: Plan) -> None:
+    name = variable.column
+    if isinstance(plan.columns.get(name), NumericColumn):
+        if variable.transform == "factor":
+            raise AnalyticsError(
+                f"{variable.label} needs levels, but the study declares {name} as numeric. {_declare(name)}"
+            )
+    elif variable.transform not in ("none", "factor") and not level_numbers(declared_levels(plan, name)):
+        raise AnalyticsError(f"{variable.label} needs numbers, but {name} is categorical. Write {quote(name)} alone.")
+
+
+def _check_glm(query: Glm, plan: Plan) -> None:
+    response = query.response
+    levels = declared_levels(plan, response.column)
+    _check_variable(response, plan)
+    if not (query.terms or query.intercept):
+        raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
+    if query.family == "binomial":
+        _require_two_levels(plan, response.column, "The outcome of a binomial model")
+    if response.transform not in {"gaussian": ("none", "log", "sqrt"), "binomial": ("none", "factor")}.get(
+        query.family, ("none",)
+    ):
+        raise AnalyticsError(f"A {query.family} model cannot have the outcome {response.label}. Use the plain column.")
+    if is_factor(plan, response) and len(levels) != 2:
+        raise AnalyticsError(
+            f"The outcome must be numeric or have two levels, unlike {response.column}. "
+            "To compare its levels between groups, use `lepton stats crosstab`."
+        )
+    if query.exposure is not None:
+        column = plan.columns.get(query.exposure)
+        if query.family != "poisson":
+            raise AnalyticsError("Only a Poisson model can have an offset. Add --family poisson, or remove the offset.")
+        if not (isinstance(column, NumericColumn) and column.exposure) or query.exposure == response.column:
+            raise AnalyticsError(
+                f"{query.exposure} is not an exposure, so it cannot be an offset. It must be a numeric column other "
+                "than the outcome, with `exposure = true` in the study file; propose that with `lepton study amend`."
+            )
+
+
+def _check_cox(query: Cox, plan: Plan) -> None:
+    if not query.terms:
+        raise AnalyticsError("A Cox model needs a covariate. For a survival curve, use `lepton stats km`.")
+    for name in query.outcome_columns[:-1]:
+        if not isinstance(plan.columns.get(name), NumericColumn):
+            raise AnalyticsError(f"{name} is not numeric, so it cannot be a time. The order is Surv(time, event).")
+    _require_two_levels(plan, query.event, "The event")
+    if query.start == query.time:
+        raise AnalyticsError("Surv(start, stop, event) needs two different times.")
+    if len({SITE, query.event, *query.strata}) < len(query.strata) + 2:
+        raise AnalyticsError("The strata must differ from each other, from the event and from site.")
+    for name in query.strata:
+        if not declared_levels(plan, name):
+            raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
+
+
+def _require_two_levels(plan: Plan, name: str, what: str) -> None:
+    if len(levels := declared_levels(plan, name)) != 2:
+        found = "is numeric" if isinstance(plan.columns.get(name), NumericColumn) else f"has {len(levels) or 'more'}"
+        raise AnalyticsError(
+            f"{what} must have two levels, but {name} {found}. Choose another column, or declare two levels in the "
+            "study file and propose that with `lepton study amend`."
+        )
+
+
+def _check_reference(query: Glm | Cox, plan: Plan, name: str, level: str) -> None:
+    levels = declared_levels(plan, name)
+    if isinstance(query, Cox):
+        is_outcome = name == query.event
+    else:
+        is_outcome = name == query.response.column and (query.family == "binomial" or is_factor(plan, query.response))
+    if not (is_outcome or any(each.column == name and is_factor(plan, each) for each in query.variables)):
+        is_number = any(each.column == name for each in query.variables)
+        advice = f"Write factor({quote(name)}) in the formula." if is_number else "Remove this --ref."
+        raise AnalyticsError(f"{name} is not a factor of the model, so it has no reference level. {advice}")
+    if name != SITE and level not in levels:
+        raise AnalyticsError(f"{name} has no level {level}. Choose from: {', '.join(levels)}.")
+
+
+def _declare(name: str) -> str:
+    return (
+        f"List its values as `levels` in the study file, and propose that with `lepton study amend`. "
+        f"A plain {quote(name)} in a formula then still counts as a number."
+    )

@@ -1,0 +1,97 @@
+"""Turns a formula and its options into a query."""
+
+from collections.abc import Mapping
+from typing import cast, get_args
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.formula.checks import check_model, check_terms
+from node.analytics.spec.formula.levels import declared_levels, level_labels
+from node.analytics.spec.formula.syntax import Formula, parse_formula, unknown_column
+from node.analytics.spec.plan import SITE, Plan
+from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties
+
+
+def glm_query(
+    formula: str,
+    plan: Plan,
+    *,
+    family: str = "gaussian",
+    robust: bool = False,
+    references: Mapping[str, str] | None = None,
+    cohort: str = "all",
+) -> Glm:
+    """The query for a formula such as `disease ~ age * sex`. Raises `AnalyticsError`."""
+    if family not in get_args(Family):
+        raise AnalyticsError(
+            f"There is no family {family}. Choose gaussian, binomial (logistic regression) or poisson."
+        )
+    parsed = _parse(formula, plan)
+    if parsed.response is None:
+        raise AnalyticsError("Surv() is the outcome of a Cox model. Use `lepton stats cox`.")
+    if parsed.strata:
+        raise AnalyticsError("strata() belongs in a Cox model. To adjust for the column, add it as a term.")
+    query = Glm(
+        cohort=cohort,
+        family=cast(Family, family),
+        response=parsed.response,
+        intercept=parsed.intercept,
+        terms=parsed.terms,
+        exposure=parsed.exposure,
+        robust=robust,
+        references=_declared(references or {}, plan),
+    )
+    check_model(query, plan)
+    return query
+
+
+def cox_query(
+    formula: str, plan: Plan, *, ties: str = "efron", references: Mapping[str, str] | None = None, cohort: str = "all"
+) -> Cox:
+    """The query for a formula such as `Surv(time, event) ~ age + strata(sex)`. Raises `AnalyticsError`."""
+    if ties not in get_args(Ties):
+        raise AnalyticsError(f"There is no method {ties} for ties. Choose efron or breslow.")
+    parsed = _parse(formula, plan)
+    strata = tuple(name for name in dict.fromkeys(parsed.strata) if name != SITE)
+    if not parsed.survival:
+        raise AnalyticsError("The outcome of a Cox model is Surv(time, event) or Surv(start, stop, event).")
+    if parsed.exposure is not None:
+        raise AnalyticsError("A Cox model cannot have an offset. Remove it, or add log(column) as a term.")
+    if len(strata) > STRATA_COLUMNS_MAX:
+        raise AnalyticsError(f"strata() takes at most {STRATA_COLUMNS_MAX} columns. Add the others as terms.")
+    if stratified := [term[0] for term in parsed.terms if len(term) == 1 and term[0].column in strata]:
+        raise AnalyticsError(
+            f"{stratified[0].label} is both a term and a stratum, so it has no effect to estimate. "
+            "Remove one of the two. For an effect in each stratum, write x:g + strata(g)."
+        )
+    *start, time, event = parsed.survival
+    query = Cox(
+        cohort=cohort,
+        start=start[0] if start else None,
+        time=time,
+        event=event,
+        terms=parsed.terms,
+        strata=strata,
+        ties=cast(Ties, ties),
+        references=_declared(references or {}, plan),
+    )
+    check_model(query, plan)
+    return query
+
+
+def _parse(formula: str, plan: Plan) -> Formula:
+    parsed = parse_formula(formula, [*plan.columns, SITE])
+    check_terms(parsed.terms)
+    return parsed
+
+
+def _declared(references: Mapping[str, str], plan: Plan) -> dict[str, str]:
+    """The references in the plan's spelling, which may be `1.0` or `true` where results print `1` or `TRUE`."""
+    declared = {}
+    for name, level in sorted(references.items()):
+        if name != SITE and name not in plan.columns:
+            raise AnalyticsError(unknown_column(name, [*plan.columns, SITE]))
+        if not (0 < len(level) <= 100 and level.isprintable()):
+            raise AnalyticsError(f"The reference of {name} is not a level. Write --ref COLUMN=LEVEL.")
+        levels = declared_levels(plan, name)
+        declared[name] = dict(zip(level_labels(levels), levels, strict=True)).get(level, level)
+    return declared
