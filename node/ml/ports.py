@@ -60,6 +60,16 @@ class Trained:
     """Local only: problems that did not fail the round, such as rows that a private job counted as zero."""
 
 
+@dataclass(frozen=True, slots=True)
+class RowScores:
+    """A label and a prediction for each row, as little-endian float64. They never leave the member."""
+
+    labels: bytes
+    """0 or 1, or a number in the label's units."""
+    predictions: bytes
+    """The probability of 1, or a number in the label's units."""
+
+
 class LearnerError(ExplainedError):
     """The recipe, the data, a member's statistics or the learning process cannot be used; the message says why."""
 
@@ -106,6 +116,10 @@ class Learner(Protocol):
 
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """Evaluate a model on the held-out rows of `data`; None if the recipe has no holdout."""
+        ...
+
+    async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
+        """Apply a model file to the held-out rows of `data`. `approved_rows` is the ledger's count of the others."""
         ...
 
     async def finish(

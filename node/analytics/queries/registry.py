@@ -4,12 +4,16 @@ from collections.abc import Callable, Mapping
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.count import CountProcedure
+from node.analytics.queries.km import KaplanMeierProcedure
+from node.analytics.queries.validate import ValidateProcedure
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure
 
 _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
+    "km": KaplanMeierProcedure,
+    "validate": ValidateProcedure,
 }
 
 

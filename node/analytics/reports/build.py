@@ -36,6 +36,8 @@ def build_report(result: Result, analysis: Analysis) -> Report:
 
 def _describe_cohort(analysis: Analysis) -> str:
     name = analysis.query.cohort
+    if analysis.query.kind == "validate":
+        return name
     cohort = analysis.plan.cohorts[name]
     conditions = [*cohort.where, *([f"complete in {', '.join(cohort.complete)}"] if cohort.complete else [])]
     return f"{name} ({'; '.join(conditions)})" if conditions else name

@@ -19,6 +19,8 @@ class Table:
     title: str
     header: tuple[str, ...]
     rows: tuple[tuple[Cell, ...], ...]
+    is_data: bool = False
+    """Whether it is too long to read, and so appears only in CSV and Excel files."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,8 @@ class Analysis:
         """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks."""
         for name in self.query.columns:
             _require_known("column", name, [*self.plan.columns, SITE])
-        _require_known("cohort", self.query.cohort, list(self.plan.cohorts))
+        if not isinstance(self.query, Validate):
+            _require_known("cohort", self.query.cohort, list(self.plan.cohorts))
 
     def is_numeric(self, name: str) -> bool:
         """Whether this is a numeric column."""

@@ -13,6 +13,8 @@ class KaplanMeier(BaseQuery):
     time: Name
     event: Name
     by: Name | None = None
+    event_level: Name | None = None
+    """The level of `event` that is an event; all others are censored. By default, the second of two."""
 
     @property
     def columns(self) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ passes through `output_checks`. This module must not import torch or pyarrow.
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -14,9 +14,11 @@ from typing import Any, Final, Protocol
 import psutil
 
 from node.base.types import Digest, OrgId
+from node.learning.evaluation.reports import JobSplit
 from node.learning.program.catalog import is_builtin
 from node.learning.spec import approval
 from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import (
     DEVICE_VARIABLE,
     PLAIN_PYTORCH_VERSION,
@@ -30,7 +32,7 @@ from node.learning.worker.local_state import read_local, write_local
 from node.learning.worker.messages import FinalReply
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
-from node.ml.ports import DeviceError, LearnerError, PreparedModel, Statistics, Trained
+from node.ml.ports import DeviceError, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
@@ -222,6 +224,20 @@ class ProcessLearner:
         reply, _ = await self.call(job, request, parts, messages.EvaluateReply, data=data, local=local)
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
         return output_checks.checked_evaluation(recipe, reply.metrics)
+
+    async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
+        return await self.scores(job, model, data, JobSplit(self._split_key, approved_rows, None))
+
+    async def scores(
+        self, job: Digest, model: bytes, data: Path, split: JobSplit | None, read_as: Sequence[str] = ()
+    ) -> RowScores:
+        """Run `row_scores.row_scores` in the job's worker."""
+        preprocessing, _ = await asyncio.to_thread(open_model, model)
+        request = {"do": "scores", "split": split and asdict(split), "read_as": list(read_as)}
+        _, parts = await self.call(job, request, [preprocessing, model], messages.ScoresReply, data=data)
+        if len(parts[0]) != len(parts[1]):
+            raise LearnerError("The training process sent different numbers of labels and predictions.")
+        return RowScores(*parts)
 
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes

@@ -109,6 +109,7 @@ class StartReply(StrictModel):
 Proportion = Annotated[float, Field(ge=0, le=1)]
 MetricName = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Parameters = Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]
+_Scores = Annotated[int, Field(ge=0, le=JSON_BYTES_MAX, multiple_of=8)]
 Count = Annotated[int, Field(ge=0, le=ROWS_MAX)]
 
 
@@ -168,6 +169,13 @@ class EvaluateReply(StrictModel):
     metrics: EvaluationMessage | None
 
 
+class ScoresReply(StrictModel):
+    """Reply to `scores`. The body is the labels, followed by the predictions."""
+
+    kind: Literal["done"]
+    parts: tuple[_Scores, _Scores]
+
+
 class JsonReply(StrictModel):
     """Reply to `try`, `predict` or `report`. The body is JSON."""
 
@@ -199,6 +207,7 @@ FinalReply = TypeVar(
     LoadReply,
     TrainReply,
     EvaluateReply,
+    ScoresReply,
     JsonReply,
     FinetuneReply,
 )

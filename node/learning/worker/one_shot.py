@@ -29,7 +29,7 @@ from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import StartVersion
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply, safe_line
-from node.ml.ports import LearnerError
+from node.ml.ports import LearnerError, RowScores
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
     list[float] | list[dict[str, float]] | list[np.ndarray] | list[dict[str, np.ndarray]],
@@ -107,6 +107,11 @@ def report_on(
         request["partition"] = split.partition
     _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data, local=local))
     return _validate(MODEL_REPORT, body)
+
+
+def row_scores(learner: ProcessLearner, file: bytes, data: Path, read_as: Sequence[str] = ()) -> RowScores:
+    """Run `row_scores.row_scores` on all rows in a worker."""
+    return _run(learner, learner.scores(_JOB, file, data, None, read_as))
 
 
 def finetune(

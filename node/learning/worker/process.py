@@ -29,6 +29,7 @@ from node.learning.evaluation.dry_run import TRIAL, try_job
 from node.learning.evaluation.finetuning import finetune
 from node.learning.evaluation.predict import predict
 from node.learning.evaluation.reports import MODEL_COMPARISON, MODEL_REPORT, JobSplit, Search
+from node.learning.evaluation.row_scores import row_scores
 from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
@@ -121,6 +122,8 @@ class Worker:
                     self._predict(header, parts[1])
                 case "report":
                     self._report(header, parts[1])
+                case "scores":
+                    self._scores(header, parts[1])
                 case "finetune":
                     self._finetune(header, parts[1])
                 case "export":
@@ -214,6 +217,11 @@ class Worker:
         split = header["split"] and JobSplit(**header["split"])
         report = report_on(model, Path(header["data"]), split, accepted=header["accepted"], read_as=header["read_as"])
         self._reply({"kind": "done"}, [MODEL_REPORT.dump_json(report)])
+
+    def _scores(self, header: dict[str, Any], model: bytes) -> None:
+        split = header["split"] and JobSplit(**header["split"])
+        scores = row_scores(model, Path(header["data"]), split, read_as=header["read_as"])
+        self._reply({"kind": "done"}, [scores.labels, scores.predictions])
 
     def _finetune(self, header: dict[str, Any], model: bytes) -> None:
         comparison, file = finetune(

@@ -59,7 +59,7 @@ def as_page(report: Report, footer: Markup | None = None) -> str:
 def body(report: Report) -> Markup:
     """The report without its title. It has no inline styles, which the dashboard's content security policy forbids."""
     warnings = (tag("p", tag("strong", "Warning:"), " ", text, class_="warning") for text in report.warnings)
-    tables = [_table(table, report.title) for table in report.tables]
+    tables = [_table(table, report.title) for table in report.tables if not table.is_data]
     figure = "" if report.figure is None else tag("figure", inline_svg(report))
     parts = (*warnings, *tables[:1], facts(*report.facts), figure, *tables[1:])
     return tag("div", *parts, class_="lepton-report", lang="en")

@@ -17,7 +17,7 @@ def as_text(report: Report, width: int = WIDTH) -> str:
     """The tables, facts and warnings, without a final newline. A table that is too wide continues below."""
     width = max(width, 2 * NAMES_WIDTH_MIN)
     blocks = [wrap(visible(report.title), width)]
-    for table in report.tables:
+    for table in (table for table in report.tables if not table.is_data):
         title = wrap(visible(table.title), width) if table.title not in ("", report.title) else []
         first, *others = _blocks(table, width)
         blocks += [title + first, *others]

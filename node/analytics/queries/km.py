@@ -1,0 +1,222 @@
+"""Kaplan-Meier curves and the log-rank test.
+
+The first sum counts each group's events. The second counts events and censorings on the plan's time grid. The log-rank
+test uses those counts, but the result holds only the merged steps of `survival_steps`, from which the report derives
+everything else. A site that applies the cell rules to its own rows merges them before the sum. That
+would distort the test, so it is then stratified by site, in a third sum.
+"""
+
+from typing import Any, Final
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.queries.rules import cell_counts, is_small
+from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
+from node.analytics.queries.survival_steps import merge_steps
+from node.analytics.spec.plan import SITE
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts, reals
+
+GROUPS_MAX: Final = 64
+CELLS_MAX: Final = 200_000
+_BELOW_ROUNDING_ERROR: Final = 1 - 1e-12
+"""Keeps a time of 0.1 + 0.2 on the grid point 0.3."""
+
+
+def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
+    """The times at which a curve may step, which always include 0. Raises `AnalyticsError`."""
+    grid = analysis.numeric(column).time_grid if analysis.is_numeric(column) else ()
+    if not grid or grid[-1] <= 0:
+        times = [
+            name for name in analysis.plan.columns if analysis.is_numeric(name) and analysis.numeric(name).time_grid
+        ]
+        choice = f"Choose from: {', '.join(times)}. Or give" if times else "Give"
+        raise AnalyticsError(
+            f"Column {column} is not a survival time. {choice} a numeric column a time_grid with `lepton study amend`."
+        )
+    return (0.0, *(time for time in grid if time > 0))
+
+
+class KaplanMeierProcedure(Procedure):
+    """Publishes each group's steps, and the log-rank statistic."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        super().__init__(analysis)
+        assert isinstance(analysis.query, KaplanMeier)
+        self._query = query = analysis.query
+        self._grid = np.array(time_grid(analysis, query.time))
+        self._event = _event_code(analysis, query)
+        self._statuses = analysis.levels(query.event)
+        self._groups = (None,) if query.by is None else analysis.levels(query.by)
+        if query.by == query.event:
+            raise AnalyticsError(f"Column {query.by} cannot be both the event and the group. Change --by.")
+        if len(self._groups) > GROUPS_MAX or self._cells > CELLS_MAX:
+            raise AnalyticsError(
+                f"{len(self._groups)} groups on a grid of {len(self._grid):,} times are too many. "
+                "Choose a --by column with fewer levels, or a coarser time_grid."
+            )
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        groups = len(self._groups)
+        return (
+            Size(counts=groups * len(self._statuses)),
+            Size(counts=self._cells + groups),
+            Size(reals=groups * (groups + 1)),
+        )
+
+    @property
+    def sums_max(self) -> int:
+        return 3
+
+    @property
+    def _cells(self) -> int:
+        return 2 * len(self._groups) * (len(self._grid) + 1)
+
+    def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        if (frame.numbers[self._query.time] < 0).any():
+            raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
+        if own_cells:
+            self._require_events(self._status_counts(frame))
+
+    def explain_veto(self, rule: str) -> str:
+        query, k = self._query, self.analysis.k
+        if rule == Rule.DOMAIN:
+            return (
+                f"A site has negative times in column {query.time}. With `lepton study amend`, declare them as "
+                f"missing codes, or add a cohort with the condition `{query.time} >= 0`."
+            )
+        if rule != Rule.CELL_SIZE:
+            return ""
+        if query.by == SITE:
+            return (
+                f"A site has too few events for a curve of its own, which needs {k}. Omit --by for the pooled curve, "
+                "or compare the other sites in a study without it."
+            )
+        return (
+            f"A site has a group with fewer than {k} events or too few rows. Each site checks its own rows if fewer "
+            f"than three sites have rows, or the study requires it. {self._remedy}"
+        )
+
+    def steps(self) -> Steps[Result]:
+        groups = len(self._groups)
+        statuses = (yield from counts(self.sizes[0].counts, self._summed_statuses)).reshape(groups, -1)
+        self._require_events(statuses)
+        totals = yield from counts(self.sizes[1].counts, self._summed_times)
+        events, censored = totals[:-groups].reshape(2, groups, -1)
+        if (events.sum(1) != statuses[:, self._event]).any() or ((events + censored).sum(1) != statuses.sum(1)).any():
+            raise InconsistentSumsError
+        test = yield from self._test(events, censored)
+        query = self._query
+        return {
+            "time": query.time,
+            "event": query.event,
+            "event_level": self._statuses[self._event],
+            "by": query.by,
+            "rows_per_step": self.analysis.k,
+            "is_merged_by_site": self.own_cells,
+            "groups": [
+                {"level": level, **self._publish(events[i], censored[i], hides_events=bool(totals[i - groups]))}
+                for i, level in enumerate(self._groups)
+                if statuses[i].any()
+            ],
+            "log_rank": test,
+        }
+
+    def _test(self, events: Counts, censored: Counts) -> Steps[dict[str, Any] | None]:
+        def own_scores(frame: Frame) -> Floats:
+            return log_rank_scores(*_censor_beyond_grid(*self._time_counts(frame)))
+
+        test = None
+        if self.own_cells and self._query.by not in (None, SITE):
+            test = log_rank((yield from reals(self.sizes[2].reals, own_scores)).reshape(-1, len(self._groups)))
+        is_stratified = test is not None
+        test = test or log_rank(log_rank_scores(*_censor_beyond_grid(events, censored)))
+        return None if test is None else {"chi_square": test[0], "df": test[1], "is_stratified": is_stratified}
+
+    def _publish(self, events: Counts, censored: Counts, *, hides_events: bool) -> dict[str, Any]:
+        merged, merged_censored = merge_steps(events, censored, self.analysis.k)
+        shown, shown_censored = _censor_beyond_grid(merged, merged_censored)
+        return {
+            "rows": int(events.sum() + censored.sum()),
+            "events": int(merged.sum()),
+            "hides_events": hides_events or bool(merged.sum() < events.sum()),
+            "events_beyond_grid": int(merged[-1]),
+            "steps": [
+                {"time": float(self._grid[i]), "events": int(shown[i]), "censored": int(shown_censored[i])}
+                for i in np.flatnonzero(shown + shown_censored)
+            ],
+        }
+
+    @property
+    def _remedy(self) -> str:
+        if self._query.by is None:
+            return "Choose a larger cohort with --cohort."
+        return "Omit --by, or exclude the group by a cohort, which `lepton study amend` adds."
+
+    def _require_events(self, statuses: Counts) -> None:
+        """Of two levels, too few censorings need not block: `merge_steps` hides them, if there are rows to spare."""
+        k, query = self.analysis.k, self._query
+        small = is_small(statuses, k)
+        if len(self._statuses) == 2:
+            small[:, 1 - self._event] &= statuses.sum(1) < 2 * k
+        if small.any():
+            group = "The cohort" if query.by is None else f"A group of {query.by}"
+            raise Blocked(
+                Rule.CELL_SIZE, f"{group} has fewer than {k} rows at a level of {query.event}. {self._remedy}"
+            )
+
+    def _status_counts(self, frame: Frame) -> Counts:
+        factors = self._query.columns[1:][::-1]
+        return cell_counts(self.analysis, frame, factors).reshape(len(self._groups), -1)
+
+    def _summed_statuses(self, frame: Frame) -> Counts:
+        statuses = self._status_counts(frame)
+        if self.own_cells and len(self._statuses) == 2:
+            censored = statuses[:, 1 - self._event]
+            hidden = np.where(is_small(censored, self.analysis.k), self.analysis.k - censored, 0)
+            statuses[:, self._event] -= hidden
+            statuses[:, 1 - self._event] += hidden
+        return statuses
+
+    def _summed_times(self, frame: Frame) -> Counts:
+        """The counts by status, group and time, followed by whether each group hides events."""
+        cells = self._time_counts(frame)
+        events = cells[0].sum(1)
+        if self.own_cells:
+            for group in range(len(self._groups)):
+                cells[:, group] = merge_steps(cells[0, group], cells[1, group], self.analysis.k)
+        return np.append(cells, cells[0].sum(1) < events)
+
+    def _time_counts(self, frame: Frame) -> Counts:
+        """Events move up to the grid, so that the curve is right at its points. Censorings move to the nearest one."""
+        query, grid = self._query, self._grid
+        times = frame.numbers[query.time] * _BELOW_ROUNDING_ERROR
+        is_censored = frame.codes[query.event] != self._event
+        nearest = np.searchsorted(np.append((grid[:-1] + grid[1:]) / 2, grid[-1]), times)
+        bins = np.where(is_censored, nearest, np.searchsorted(grid, times))
+        groups = 0 if query.by is None else frame.codes[query.by]
+        cells = (is_censored * len(self._groups) + groups) * (len(grid) + 1) + bins
+        return np.bincount(cells, minlength=self._cells).reshape(2, len(self._groups), -1)
+
+
+def _censor_beyond_grid(events: Counts, censored: Counts) -> tuple[Counts, Counts]:
+    """End the follow-up at the grid's last time."""
+    shortened = censored[..., :-1].copy()
+    shortened[..., -1] += events[..., -1] + censored[..., -1]
+    return events[..., :-1], shortened
+
+
+def _event_code(analysis: Analysis, query: KaplanMeier) -> int:
+    if query.event == SITE or analysis.is_numeric(query.event):
+        raise AnalyticsError(f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not.")
+    levels = analysis.levels(query.event)
+    if query.event_level in levels:
+        return levels.index(query.event_level)
+    if query.event_level is None and len(levels) == 2:
+        return 1
+    problem = "does not have two levels" if query.event_level is None else f"has no level {query.event_level}"
+    raise AnalyticsError(f"Column {query.event} {problem}. Name the event with --event-level: {', '.join(levels)}.")

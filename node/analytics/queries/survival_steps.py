@@ -1,0 +1,57 @@
+"""Merges one group's events and censorings into steps of at least k rows, which may be published.
+
+This is microaggregation. Events and censorings are merged separately, and each step is placed at the median of its
+rows. So the steps are an ordinary survival data set, whose curve has no bias towards later times.
+"""
+
+import numpy as np
+
+from node.analytics.queries.survival import Counts, at_risk, median_span, product_limit
+
+
+def merge_steps(events: Counts, censored: Counts, k: int) -> tuple[Counts, Counts]:
+    """Move rows between times until every count is 0 or at least k. The last time stands for any beyond the grid.
+
+    If only 1 to k - 1 rows are censored, the last events become censorings until there are k. The caller checks that
+    no events remain, or at least k.
+    """
+    if 0 < (total := int(censored.sum())) < k:
+        kept = np.diff(np.minimum(np.cumsum(events), events.sum() - (k - total)), prepend=0)
+        hidden = events - kept
+    else:
+        kept, hidden = events, np.zeros_like(events)
+    merged_events, merged_censored = _merge(kept, k), _merge(censored + hidden, k)
+    if (median := _publishable_median(events, censored, k)) is not None:
+        _move_crossing(merged_events, merged_censored, median)
+    return merged_events, merged_censored
+
+
+def _merge(counts: Counts, k: int) -> Counts:
+    merged, cumulative = np.zeros_like(counts), np.cumsum(counts)
+    start, total = 0, int(cumulative[-1])
+    while start < total:
+        end = total if total - start < 2 * k else int(cumulative[np.searchsorted(cumulative, start + k)])
+        end = total if total - end < k else end
+        merged[np.searchsorted(cumulative, start + (end - start + 1) // 2)] = end - start
+        start = end
+    return merged
+
+
+def _publishable_median(events: Counts, censored: Counts, k: int) -> int | None:
+    """The median survival time before merging, if it has k rows on each side, like any published quantile."""
+    if (span := median_span(product_limit(events, censored)[:-1])) is None:
+        return None
+    median = (span[0] + span[1] + 1) // 2
+    return median if min(events[: median + 1].sum(), at_risk(events, censored)[median]) >= k else None
+
+
+def _move_crossing(events: Counts, censored: Counts, median: int) -> None:
+    """Move the step at which the curve reaches 0.5 to `median`, if that becomes the curve's median."""
+    span = median_span(product_limit(events, censored)[:-1])
+    if span is None or span[0] != span[1]:
+        return
+    moved = events.copy()
+    moved[span[0]] = 0
+    moved[median] += events[span[0]]
+    if median_span(product_limit(moved, censored)[:-1]) == (median, median):
+        events[:] = moved

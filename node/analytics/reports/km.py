@@ -1,0 +1,227 @@
+"""The report of Kaplan-Meier curves. It equals R's `survfit` on the result's steps, with its default log bands."""
+
+import math
+from bisect import bisect_left, bisect_right
+from dataclasses import asdict, dataclass
+from itertools import pairwise
+from typing import Any, Final
+
+import numpy as np
+from scipy.special import chdtrc
+
+from node.analytics.queries.km import time_grid
+from node.analytics.queries.survival import at_risk, median_span, product_limit
+from node.analytics.reports.numbers import count_cell, fixed, number, p_value, plain, text_cell
+from node.analytics.reports.report import Cell, Curves, Report, Series, Table
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.procedure import Result
+
+Z_95: Final = 1.959963984540054
+TICKS_MAX: Final = 7
+COARSE_GRID_POINTS: Final = 20
+NOT_REACHED: Final = "not reached"
+
+
+@dataclass(frozen=True, slots=True)
+class _Step:
+    time: float
+    at_risk: int
+    events: int
+    censored: int
+    survival: float
+    std_error: float | None
+    ci_low: float | None
+    ci_high: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class _Curve:
+    label: str
+    group: dict[str, Any]
+    steps: tuple[_Step, ...]
+
+    @property
+    def medians(self) -> list[float | None]:
+        """The median and its limits: the times at which the curve and its bands reach 0.5."""
+        medians = []
+        for name in ("survival", "ci_low", "ci_high"):
+            span = median_span(np.array([getattr(step, name) for step in self.steps], np.float64))
+            medians.append(span and (self.steps[span[0]].time + self.steps[span[1]].time) / 2)
+        return medians
+
+    @property
+    def outer_limits(self) -> tuple[float | None, float | None]:
+        """The steps just outside the median's interval. Merging can have moved its limits inwards from these."""
+        _, low, high = self.medians
+        times = [step.time for step in self.steps if step.events]
+        before = None if low is None else max((time for time in times if time < low), default=0.0)
+        return before, None if high is None else min((time for time in times if time > high), default=None)
+
+    def at_risk_at(self, time: float) -> int:
+        index = bisect_left(self.steps, time, key=lambda step: step.time)
+        return self.steps[index].at_risk if index < len(self.steps) else 0
+
+    def step_at(self, time: float) -> _Step | None:
+        """The step that holds at `time`, or None after the follow-up."""
+        if time > self.steps[-1].time:
+            return None
+        index = bisect_right(self.steps, time, key=lambda step: step.time)
+        return self.steps[index - 1] if index else _Step(0.0, self.steps[0].at_risk, 0, 0, 1.0, 0.0, 1.0, 1.0)
+
+
+def report(result: Result, analysis: Analysis) -> Report:
+    """Medians, survival at round times, the steps, and the curves."""
+    curves = [_Curve(group["level"] or "all", group, _steps(group)) for group in result["groups"]]
+    heading, test = result["by"] or "group", result["log_rank"]
+    end = max(curve.steps[-1].time for curve in curves)
+    ticks, grid = _ticks(end), time_grid(analysis, result["time"])
+    spacing = max(later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0)
+    facts = [("Event", f"{result['event']} = {result['event_level']}; other rows are censored")]
+    caption = ""
+    if test is not None:
+        test = {**test, "p": float(chdtrc(test["df"], test["chi_square"]))}
+        p = f"p {text[0]} {text[1:]}" if (text := p_value(test["p"])).startswith("<") else f"p = {text}"
+        method = "; approximate, from the merged steps" if result["is_merged_by_site"] else ""
+        method = "; stratified by site" if test["is_stratified"] else method
+        facts.append(("Log-rank test", f"chi-square {number(test['chi_square'])} on {test['df']} df, {p}{method}"))
+        caption = f"Log-rank {p}. "
+    elif result["by"] is not None:
+        facts.append(("Log-rank test", "undefined, because no two groups are at risk of the same event"))
+    rows_per_step = result["rows_per_step"]
+    merging = f"; steps of at least {rows_per_step} rows" if rows_per_step > 1 else ""
+    figure = Curves(
+        "survival",
+        result["time"],
+        "Survival probability",
+        tuple(map(_series, curves)),
+        ticks,
+        tuple(tuple(map(curve.at_risk_at, ticks)) for curve in curves),
+        f"{caption}Time resolution {plain(spacing)}{merging}.",
+    )
+    title = f"Kaplan-Meier estimate of {result['time']}" + (f" by {result['by']}" if result["by"] else "")
+    tables = (
+        _median_table(heading, curves, is_merged=rows_per_step > 1),
+        _time_table(heading, curves, ticks[1:]),
+        _step_table(heading, curves),
+    )
+    groups = [
+        curve.group
+        | dict(zip(("median", "median_ci_low", "median_ci_high"), curve.medians, strict=True))
+        | {"median_ci_widened": list(curve.outer_limits) if rows_per_step > 1 else None}
+        | {"steps": list(map(asdict, curve.steps)), "at_risk": list(numbers)}
+        for curve, numbers in zip(curves, figure.at_risk, strict=True)
+    ]
+    json = {**result, "groups": groups, "log_rank": test, "time_resolution": spacing, "at_risk_times": list(ticks)}
+    facts.append(("Resolution", _describe_resolution(result, spacing)))
+    return Report(title, tables, tuple(facts), _warnings(result, curves, grid, end), figure, json)
+
+
+def _steps(group: dict[str, Any]) -> tuple[_Step, ...]:
+    events, censored = (np.array([step[key] for step in group["steps"]], np.int64) for key in ("events", "censored"))
+    steps, greenwood = [], 0.0
+    columns = at_risk(events, censored).tolist(), product_limit(events, censored).tolist()
+    for step, rows, survival in zip(group["steps"], *columns, strict=True):
+        error = low = high = None
+        if survival > 0:
+            greenwood += step["events"] / (rows * (rows - step["events"]))
+            factor = math.exp(Z_95 * math.sqrt(greenwood))
+            error, low, high = survival * math.sqrt(greenwood), survival / factor, min(1.0, survival * factor)
+        steps.append(_Step(step["time"], rows, step["events"], step["censored"], survival, error, low, high))
+    return tuple(steps)
+
+
+def _ticks(end: float) -> tuple[float, ...]:
+    if end <= 0:
+        return (0.0,)
+    exponent = int(f"{end:e}".partition("e")[2])
+    units = ((digit, power) for power in (exponent - 1, exponent) for digit in (1, 2, 5))
+    digit, power = next(unit for unit in units if end < TICKS_MAX * float("{}e{}".format(*unit)))
+    return tuple(tick for index in range(TICKS_MAX) if (tick := float(f"{index * digit}e{power}")) <= end)
+
+
+def _series(curve: _Curve) -> Series:
+    points = [(0.0, 1.0, 1.0, 1.0), *((step.time, step.survival, step.ci_low, step.ci_high) for step in curve.steps)]
+    return Series(curve.label, *zip(*points, strict=True))
+
+
+def _median_table(heading: str, curves: list[_Curve], *, is_merged: bool) -> Table:
+    rows = []
+    for curve in curves:
+        events = count_cell(curve.group["events"])
+        events = text_cell(f"at least {events.text}") if curve.group["hides_events"] else events
+        medians = [Cell(time, _time_text(time)) for time in curve.medians]
+        if is_merged:
+            low, high = curve.outer_limits
+            medians.append(text_cell(NOT_REACHED if low is None else f"{plain(low)} to {_time_text(high)}"))
+        rows.append((text_cell(curve.label), count_cell(curve.group["rows"]), events, *medians))
+    header = (heading, "n", "events", "median", "95% CI low", "95% CI high", *(["widened CI"] if is_merged else []))
+    return Table("Median survival", header, tuple(rows))
+
+
+def _time_text(time: float | None) -> str:
+    return NOT_REACHED if time is None else plain(time)
+
+
+def _time_table(heading: str, curves: list[_Curve], times: tuple[float, ...]) -> Table:
+    rows = tuple(
+        (text_cell(curve.label), Cell(time, plain(time)), count_cell(curve.at_risk_at(time)), *_estimates(step))
+        for curve in curves
+        for time in times
+        if (step := curve.step_at(time)) is not None
+    )
+    return Table("Survival over time", (heading, "time", "at risk", "survival", "95% CI low", "95% CI high"), rows)
+
+
+def _step_table(heading: str, curves: list[_Curve]) -> Table:
+    rows = tuple(
+        (
+            text_cell(curve.label),
+            Cell(step.time, plain(step.time)),
+            *map(count_cell, (step.at_risk, step.events, step.censored)),
+            *_estimates(step),
+        )
+        for curve in curves
+        for step in curve.steps
+    )
+    header = (heading, "time", "at risk", "events", "censored", "survival", "95% CI low", "95% CI high")
+    return Table("Steps", header, rows, is_data=True)
+
+
+def _estimates(step: _Step) -> list[Cell]:
+    return [Cell(value, fixed(value, 2)) for value in (step.survival, step.ci_low, step.ci_high)]
+
+
+def _describe_resolution(result: Result, spacing: float) -> str:
+    text = f"times are rounded to a grid with gaps of up to {plain(spacing)}"
+    if (rows := result["rows_per_step"]) == 1:
+        return text
+    where = " at each site" if result["is_merged_by_site"] else ""
+    return (
+        f"{text}. Events and censorings are each merged{where} into steps of at least {rows} rows, placed at their "
+        "median time. So a curve can be off by half a step's height or more, a number at risk by a few rows, and "
+        "a median or its limits by the time between two steps. The widened CI extends one step each way"
+    )
+
+
+def _warnings(result: Result, curves: list[_Curve], grid: tuple[float, ...], end: float) -> tuple[str, ...]:
+    warnings, rows = [], result["rows_per_step"]
+    for curve in curves:
+        name = "The cohort" if result["by"] is None else f"Group {curve.label}"
+        if not curve.group["events"]:
+            warnings.append(f"{name} has no events, so its curve stays at 1 and its band has no width.")
+        elif rows > 1 and curve.group["events"] < 4 * rows:
+            warnings.append(f"{name} has only {curve.group['events']} events, so its curve is coarse.")
+        if curve.group["hides_events"]:
+            where = " at a site" if result["is_merged_by_site"] else ""
+            warnings.append(
+                f"{name} has fewer than {rows} censored rows{where}. To hide their number, its last events are shown "
+                "as censored."
+            )
+    if any(curve.group["events_beyond_grid"] for curve in curves):
+        warnings.append(
+            f"Some events are after the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
+            "Extend the column's time_grid with `lepton study amend`."
+        )
+    if rows > 1 and bisect_right(grid, end) < COARSE_GRID_POINTS:
+        warnings.append("The time grid is coarse. Unless the times are too, refine it with `lepton study amend`.")
+    return tuple(warnings)

@@ -1,0 +1,41 @@
+"""Each row's label and prediction, from which members compute a model's pooled performance."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+
+from node.learning.data.examples import read_rows
+from node.learning.data.range_errors import require_ranges
+from node.learning.data.ranges import outside_model
+from node.learning.data.table import untransformed
+from node.learning.evaluation.reports import JobSplit
+from node.learning.evaluation.scoring import validation_mask
+from node.learning.evaluation.validation import outputs_on
+from node.learning.spec.columns import Numeric
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.spec.target import target_of
+from node.ml.ports import LearnerError, RowScores
+
+
+def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_as: Sequence[str] = ()) -> RowScores:
+    """Apply a model file to all rows of `data`, or to the validation rows of `split`. Raises `LearnerError`."""
+    preprocessing_json, parameters = open_model(file)
+    preprocessing = read_preprocessing(preprocessing_json)
+    recipe = preprocessing.recipe
+    target_of(recipe)
+    if split is None:
+        rows = read_rows(recipe.model_copy(update={"weight": None}), data, labelled=True, read_as=read_as)
+        require_ranges(outside_model(preprocessing, rows), ())
+    else:
+        rows = read_rows(recipe, data, labelled=True)
+        rows = rows.part(np.flatnonzero(validation_mask(recipe, rows, data, split)))
+    if rows.labels is None:
+        raise LearnerError(
+            "Validation needs one label for each example. Score this model with `lepton model evaluate`."
+        )
+    outputs = outputs_on(preprocessing, parameters, rows)
+    labels = untransformed(recipe.label, outputs.labels) if isinstance(recipe.label, Numeric) else outputs.labels
+    predictions = outputs.predictions[:, 1] if recipe.classes else outputs.predictions
+    return RowScores(labels.astype("<f8").tobytes(), predictions.astype("<f8").tobytes())
