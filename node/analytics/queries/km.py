@@ -35,7 +35,8 @@ def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
         ]
         choice = f"Choose from: {', '.join(times)}. Or give" if times else "Give"
         raise AnalyticsError(
-            f"Column {column} is not a survival time. {choice} a numeric column a time_grid with `lepton study amend`."
+            f"Column {column} is not a survival time. {choice} it a grid: "
+            f"lepton study amend --time-grid {column}=FROM:TO:STEP"
         )
     return (0.0, *(time for time in grid if time > 0))
 
@@ -86,8 +87,9 @@ class KaplanMeierProcedure(Procedure):
         query, k = self._query, self.analysis.k
         if rule == Rule.DOMAIN:
             return (
-                f"A site has negative times in column {query.time}. With `lepton study amend`, declare them as "
-                f"missing codes, or add a cohort with the condition `{query.time} >= 0`."
+                f"A site has negative times in column {query.time}. If they are codes for a missing value, run "
+                f"`lepton study amend --missing {query.time}=CODE`. Otherwise correct them, or exclude them with "
+                f"`lepton study amend --cohort NAME --where '{query.time} >= 0'`."
             )
         if rule != Rule.CELL_SIZE:
             return ""
@@ -155,7 +157,7 @@ class KaplanMeierProcedure(Procedure):
     def _remedy(self) -> str:
         if self._query.by is None:
             return "Choose a larger cohort with --cohort."
-        return "Omit --by, or exclude the group by a cohort, which `lepton study amend` adds."
+        return "Omit --by, or exclude the group by a cohort: lepton study amend --cohort NAME --where CONDITION"
 
     def _require_events(self, statuses: Counts) -> None:
         """Of two levels, too few censorings need not block: `merge_steps` hides them, if there are rows to spare."""

@@ -220,8 +220,10 @@ def _warnings(result: Result, curves: list[_Curve], grid: tuple[float, ...], end
     if any(curve.group["events_beyond_grid"] for curve in curves):
         warnings.append(
             f"Some events are after the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
-            "Extend the column's time_grid with `lepton study amend`."
+            f"Extend it with `lepton study amend --time-grid {result['time']}=FROM:TO:STEP`."
         )
     if rows > 1 and bisect_right(grid, end) < COARSE_GRID_POINTS:
-        warnings.append("The time grid is coarse. Unless the times are too, refine it with `lepton study amend`.")
+        warnings.append(
+            "The time grid is coarse. Unless the times are too, refine it with `lepton study amend --time-grid`."
+        )
     return tuple(warnings)

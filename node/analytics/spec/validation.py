@@ -5,7 +5,6 @@ from typing import Annotated, Final, Literal
 from pydantic import StringConstraints
 
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.fields import Name
 
 LABEL: Final = "label"
 PREDICTION: Final = "prediction"
@@ -21,7 +20,7 @@ class Validate(BaseQuery):
     job: Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
     """The id of the training job. In a local run, the SHA-256 of the model file."""
     task: Literal["binary", "regression"]
-    outcome: Name
+    outcome: Annotated[str, StringConstraints(max_length=300)]
     """What the model predicts, such as `disease = 1`. Each site checks this and `task` against the job."""
 
     @property

@@ -1,13 +1,11 @@
 """What a model predicts, for the models that `lepton stats validate` supports."""
 
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Literal
 
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
-
-OUTCOME_CHARACTERS_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,17 +25,10 @@ def target_of(recipe: Recipe) -> Target:
     elif len(recipe.classes) > 2:
         problem = f"has {len(recipe.classes)} classes"
     elif isinstance(recipe.label, Numeric):
-        return Target("regression", _shown(recipe.label_name))
+        return Target("regression", recipe.label_name)
     else:
-        return Target("binary", _shown(f"{recipe.label_name} = {recipe.classes[1] if recipe.classes else 1}"))
+        return Target("binary", f"{recipe.label_name} = {recipe.classes[1] if recipe.classes else 1}")
     raise LearnerError(
         f"Validation needs a label with two classes or a numeric one, but this model {problem}. "
         "Each member can score it with `lepton model evaluate`."
     )
-
-
-def _shown(text: str) -> str:
-    # Not `isprintable`, which depends on Python's version of Unicode: all members must get the same text.
-    return text.translate(dict.fromkeys([*range(32), *range(127, 160), *range(0x200B, 0x2010)]))[
-        :OUTCOME_CHARACTERS_MAX
-    ]
