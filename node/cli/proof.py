@@ -25,6 +25,7 @@ from node.cli.common import (
     write_out,
 )
 from node.cli.model_card import is_html, show_verified_card
+from node.cli.result_page import is_result_page, show_verified_result
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof
@@ -76,14 +77,17 @@ def state(
 
 
 def verify(
-    proof: Annotated[list[Path], typer.Argument(help="A proof file, a model card, or all files of an exported audit.")],
+    proof: Annotated[
+        list[Path],
+        typer.Argument(help="A proof file, a model card, a query's HTML result, or all files of an exported audit."),
+    ],
     genesis: Annotated[Path, typer.Option(help="The network's genesis file. Get it from a source that you trust.")],
     json: Json = False,
     model: Annotated[
         Path | None, typer.Option(help="With a model card: the safetensors file that it should describe.")
     ] = None,
 ) -> None:
-    """Verify a proof, an exported audit or a model card offline.
+    """Verify a proof, an audit, a model card or a statistical result offline.
 
     Needs only the genesis file, not a daemon or a database. Exits with code 1 if the proof is invalid.
 
@@ -91,6 +95,11 @@ def verify(
 
     Example: lepton verify card.html --model model.safetensors --genesis genesis.json
     """
+    if is_result_page(proof[0]):
+        if len(proof) > 1 or model is not None:
+            raise CommandError("verify one result at a time, without --model")
+        show_verified_result(proof[0], genesis, as_json=json)
+        return
     if model is not None or is_html(proof[0]):
         if len(proof) > 1:
             raise CommandError("verify one model card at a time, and name its model file with --model")

@@ -11,6 +11,8 @@ from node.analytics.sums.procedure import Result
 
 ENVELOPE: Final = ("kind", "rows", "excluded", "sites", "cohort")
 """The keys that every result has."""
+MALFORMED: Final = (LookupError, TypeError, ValueError, AttributeError, ArithmeticError, RecursionError)
+"""What a result of the wrong shape can raise."""
 
 
 def build_report(result: Result, analysis: Analysis) -> Report:
@@ -26,7 +28,7 @@ def build_report(result: Result, analysis: Analysis) -> Report:
             ("Cohort", _describe_cohort(analysis)),
         )
         envelope = {key: result[key] for key in ENVELOPE}
-    except (LookupError, TypeError, ValueError, AttributeError, ArithmeticError) as error:
+    except MALFORMED as error:
         raise AnalyticsError(
             f"the result of this {analysis.query.kind} query is malformed ({type(error).__name__}: {error}). A site "
             "may have sent false sums; run the query again"

@@ -40,6 +40,7 @@ PLOT_HEIGHT: Final = 300
 SQUARE: Final = 340
 LABEL_WIDTH_MAX: Final = 190
 RIGHT_MARGIN: Final = 36
+FEW_GROUPS: Final = 4
 
 
 class _Value(NamedTuple):
@@ -57,12 +58,14 @@ def draw_survival(curves: Curves) -> Drawing:
     room = max([0, *(width_of(count_cell(count).text) + 8 for row in curves.at_risk for count in row)])
     names_width = max([0, *(KEY_WIDTH + width_of(each) + room / 2 + 8 for lines in names for each in lines)])
     left = MARGIN + max(vertical_room(shares, curves.y_label, PLOT_HEIGHT), names_width)
-    keys, top = legend([series.label for series in curves.series], left, MARGIN, PLOT_WIDTH)
+    # The table of the numbers at risk is a legend too, so a long one is not repeated.
+    labels = [series.label for series in curves.series] if len(names) <= FEW_GROUPS else []
+    keys, top = legend(labels, left, MARGIN, PLOT_WIDTH)
     x = _time_axis(curves, [value.x for values in groups for value in values], left)
     y = Axis(0, 1, shares, top + 6 + PLOT_HEIGHT, top + 6)
     scale, bottom = horizontal(x, y.start, curves.x_label, room)
     parts = [keys, vertical(y, x.start, x.end, curves.y_label), scale]
-    opacity = "0.16" if len(groups) <= 3 else "0.06"
+    opacity = "0.16" if len(groups) <= FEW_GROUPS else "0.06"
     for index, values in enumerate(groups):
         parts += [tag("path", d=band, fill=colour(index), fill_opacity=opacity) for band in _bands(values, x, y)]
     for index, values in enumerate(groups):

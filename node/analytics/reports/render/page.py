@@ -34,7 +34,7 @@ tr,footer{break-inside:avoid}
 @media print{html{font-size:11px}body{margin:0;padding:0}.lepton-report .scroll{overflow:visible}}
 """
 POLICY: Final = "default-src 'none'; style-src 'unsafe-inline'"
-UNVERIFIABLE: Final = "This result is not verifiable: the page has no proof from a ledger."
+UNVERIFIABLE: Final = "This result is not verifiable: it was computed locally, and no ledger records it."
 
 
 def as_fragment(report: Report) -> Markup:

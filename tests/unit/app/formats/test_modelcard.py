@@ -13,8 +13,9 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.formats.modelcard import ModelCardError, own_results_of, verify_card
-from node.app.formats.modelcard.file import FILE_BYTES_MAX, PROOF_BYTES_MAX, Embedded
+from node.app.formats.modelcard.file import Embedded
 from node.app.formats.modelcard.loops import Loop, loop_of
+from node.app.formats.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.cli.main import lepton

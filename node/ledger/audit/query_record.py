@@ -1,0 +1,47 @@
+"""Reads what the ledger records about a finished query, key by key, so that it can be proven.
+
+Saved results contain proofs of exactly the keys that `read_query` reads. Reading another key needs a new page format.
+"""
+
+from dataclasses import dataclass
+
+from node.base.types import Digest
+from node.ledger.contracts.contract import View
+from node.ledger.contracts.studies import store as studies
+from node.ledger.contracts.studies.types import Study
+from node.ledger.contracts.training import store as training
+from node.ledger.contracts.training.options import NamedTerms, parse_options
+from node.ledger.contracts.training.types import Job, JobState, Proposed
+from node.ledger.errors import Unprovable
+from node.ledger.protocol import LATEST
+from node.ledger.state import Readable
+
+
+@dataclass(frozen=True, slots=True)
+class QueryRecord:
+    """A query that is done. Only the state of its study can still change."""
+
+    id: Digest
+    proposed: Proposed
+    is_masked: bool
+    outcome: Digest
+    """The SHA-256 of the final state, which every participant reported."""
+    study_id: Digest
+    study: Study
+    plan: bytes
+
+
+def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
+    """Read a query's records. Raises `Unprovable` unless it is done."""
+    jobs, all_studies = View(ledger, training.CONTRACT), View(ledger, studies.CONTRACT)
+    proposed, job = jobs.load(Proposed, training.proposed_key(id_)), jobs.load(Job, training.job_key(id_))
+    options = parse_options((jobs.load(NamedTerms, training.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
+    if proposed is None or job is None or options.study is None:
+        raise Unprovable(f"the ledger has no query {id_.hex()}")
+    if job.state is not JobState.DONE or job.model is None:
+        raise Unprovable(f"query {id_.hex()[:16]} has no result: {job.reason or 'it has not finished'}")
+    study = all_studies.load(Study, studies.study_key(options.study))
+    plan = all_studies.get(studies.plan_key(options.study))
+    if study is None or plan is None:
+        raise Unprovable(f"the ledger has no study {options.study.hex()}")
+    return QueryRecord(id_, proposed, options.aggregation.secure, job.model, options.study, study, plan)
