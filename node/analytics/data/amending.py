@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
+from node.analytics.data.grids import cut_points, parse_grid
 from node.analytics.data.reading import LevelReader, NumberReader, are_counts, means_missing, read_columns
 from node.analytics.data.values import (
     in_r_order,
@@ -20,7 +21,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import ALL, SITE, TIME_GRID_MAX, CategoricalColumn, Plan, parse_plan
+from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Plan, parse_plan
 from node.tables import TableSource
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
@@ -129,8 +130,12 @@ def fit_to_data(
             notes.append(
                 f"{name}: " + (f"the resolution is now {resolution:g}" if resolution else "any number fits now")
             )
-        elif isinstance(reader, LevelReader) and reader.undeclared:
+        if isinstance(reader, LevelReader) and reader.undeclared:
             plan = _with_levels_of(plan, reader, notes)
+        # The drafting site may have had no values.
+        if isinstance(reader, NumberReader) and not reader.column.cuts and (cuts := cut_points(reader.values, plan.k)):
+            plan = _changed(plan, name, cuts=cuts)
+            notes.append(f"{name}: added cut points")
     return plan, tuple(notes)
 
 
@@ -139,8 +144,13 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
     counts = merged_spellings(
         Counter({text: rows for text, rows in reader.undeclared.items() if not means_missing(text, reader.column)})
     )
-    if are_counts(reader.column, list(counts)):
-        notes.append(f"{name}: numeric now, because it has other numbers than 0 and 1 here")
+    notes += [
+        f"{name}: did not add {text!r}; if it means missing, approve with {option('--missing', name, text)}"
+        for text in reader.undeclared
+        if means_missing(text, reader.column)
+    ]
+    if are_counts(reader.column, counts, plan.k):
+        notes.append(f"{name}: numeric now, because it has numbers here that are not among its levels")
         return as_numeric(plan, name)
     common = [level for level, rows in counts.items() if rows >= plan.k and is_name(level)]
     if common:
@@ -154,24 +164,6 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
             f"{option('--level', name, rare[0])}, or approve with {option('--drop-undeclared', name)}"
         )
     return plan
-
-
-def parse_grid(text: str) -> tuple[float, ...]:
-    """Parse numbers such as `10,20,50`, in which `FROM:TO:STEP` stands for evenly spaced ones."""
-    grid: list[float] = []
-    for part in text.split(","):
-        match [as_number(number.strip()) for number in part.split(":")]:
-            case [float(number)]:
-                grid.append(number)
-            case [float(first), float(last), float(step)] if step > 0 and 0 <= (last - first) / step < TIME_GRID_MAX:
-                steps = int((last - first) / step + 1e-9)
-                grid += [float(f"{round(first + index * step, 12):.12g}") for index in range(steps + 1)]
-            case _:
-                raise AnalyticsError(
-                    f"invalid numbers {part[:100]!r}: write a list such as 10,20,50, "
-                    f"or FROM:TO:STEP with at most {TIME_GRID_MAX} steps, such as 30:3600:30"
-                )
-    return tuple(grid)
 
 
 def _changed(plan: Plan, name: str, **fields: Any) -> Plan:

@@ -3,6 +3,8 @@
 The plan goes on the ledger, so neither it nor its comments have a level with fewer than k rows, a minimum or a maximum.
 """
 
+import json
+import re
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
@@ -17,8 +19,11 @@ from node.analytics.data.amending import cohort_name
 from node.analytics.data.grids import cut_points, time_grid
 from node.analytics.data.reading import require_readable
 from node.analytics.data.values import (
+    DIGIT_LEVELS_MAX,
+    OTHER_ROWS_MIN,
     in_r_order,
     is_code,
+    is_marker,
     merged_spellings,
     resolution_of,
     spelling_key,
@@ -34,20 +39,24 @@ from node.analytics.spec.plan import (
     COLUMNS_MAX,
     K_DEFAULT,
     LEVELS_MAX,
+    MAGNITUDE_MAX,
     SITE,
     SITE_IS_RESERVED,
+    TIME_GRID_MAX,
     CategoricalColumn,
     Cohort,
     NumericColumn,
     Plan,
     parse_plan,
 )
-from node.tables import DraftColumn, TableSource, as_text, draft_columns, is_na, open_rows, plain, typed
+from node.tables import DraftColumn, TableSource, as_text, draft_columns, open_rows, plain, typed
 from node.tables.identifiers import is_named_as_count, name_words, why_code, why_identifier
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 SHARED_LEVELS_MAX = 12
 """A column with more levels is left out if some are rare: every site would need an amendment for it."""
+TIME_COLUMNS_MAX = 6
+"""A time grid takes up to 5 KiB of the plan."""
 SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
@@ -57,8 +66,12 @@ _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("al
 _UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
 _TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}
 _TIME_WORDS |= {"os", "pfs", "dfs", "rfs", "tte", "tstart", "tstop", "rfstime"}
+_WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
+"""As in `deaths_30_days`, which is not a time."""
 _TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
 _MEASUREMENT_WORDS = frozenset({"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"})
+_PLACE_WORDS = frozenset({"state", "county", "city", "region", "country", "district", "province", "zip", "postcode"})
+_PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
 
 
@@ -88,6 +101,12 @@ def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DE
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
     columns, rows, notes = _read(source, read_as)
     entries = {column.name: _left_out(column, cells) or _shared(column, cells, k) for column, cells in columns}
+    times = [
+        name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
+    ]
+    for name in times[TIME_COLUMNS_MAX:]:
+        if (column := entries[name].column) is not None:
+            entries[name] = replace(entries[name], column=column.model_copy(update={"time_grid": ()}))
     return _draft(source, entries, _cohorts(entries, rows), k, notes)
 
 
@@ -162,14 +181,22 @@ def _local(column: DraftColumn, cells: Any, is_factor: bool) -> _Entry:
         return _Entry(
             NumericColumn(
                 resolution=resolution_of(numbers),
-                cuts=cut_points(numbers, K_DEFAULT),
-                time_grid=time_grid(numbers, K_DEFAULT),
+                cuts=cut_points(numbers, 1),
+                time_grid=_exact_times(numbers) or time_grid(numbers, 1),
                 exposure=True,
             )
         )
     if not counts or not all(map(is_name, counts)):
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
     return _Entry(CategoricalColumn(levels=_pair(counts) or in_r_order(counts), missing=tuple(markers)))
+
+
+def _exact_times(numbers: Any) -> tuple[float, ...]:
+    """Every value, so that a curve steps as in R; none if there are too many, or if they cannot be times."""
+    times = np.unique(numbers[~np.isnan(numbers)])
+    return (
+        tuple(times.tolist()) if 0 < len(times) <= TIME_GRID_MAX and 0 <= times[0] <= times[-1] < MAGNITUDE_MAX else ()
+    )
 
 
 def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
@@ -179,20 +206,23 @@ def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
     has_measurements = len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
     if pa.types.is_boolean(cells.type) or (2 * texts.total() >= column.values and not has_measurements):
         return _categorical(column, counts, markers, k)
-    codes = Counter({text: rows for text, rows in counts.items() if is_code(text) and not 0 <= float(text) <= 2})
-    values = sorted(float(text) for text in counts - codes if text not in texts)
-    is_count = is_named_as_count(column.name)
-    # A column of zeros is a flag that is never set, unless it has a unit: then it was not measured here.
-    is_measurement = values == [0] and bool(_MEASUREMENT_WORDS & set(name_words(column.name)))
-    if values and not texts and not is_count:
-        if set(values) <= {0, 1} and (len(values) == 2 or not codes) and not is_measurement:
-            return _categorical(column, counts - codes, markers + codes, k)
-        if 1 < len(values) <= 5 and values == list(range(1, len(values) + 1)):
-            entry = _categorical(column, counts - codes, markers + codes, k)
-            if isinstance(entry.column, CategoricalColumn) and len(entry.column.levels) == len(values):
-                remarks = ["numbered categories; for a quantity, remove `levels`", entry.comment]
-                return replace(entry, comment="; ".join(filter(None, remarks)))
-    if why_code(column, cells.combine_chunks()) or (len(counts) == 2 and min(counts.values()) >= k and not is_count):
+    # A 9 after the levels 1 and 2 is a missing code.
+    codes = Counter({text: rows for text, rows in counts.items() if is_code(text) and float(text) != 0})
+    levels = counts - codes
+    is_sparse = column.values < min(column.missing, OTHER_ROWS_MIN)
+    if levels and not texts and not is_sparse:
+        # A column of zeros is a flag that is never set, unless it has a unit: then it was not measured here.
+        is_unmeasured = len(levels) == 1 and (codes or _MEASUREMENT_WORDS & set(name_words(column.name)))
+        if _pair(levels) and not is_unmeasured:
+            return _categorical(column, levels, markers + codes, k)
+        digits = in_r_order(levels)
+        are_codes = 1 < len(digits) <= DIGIT_LEVELS_MAX and "".join(digits) in "0123456"[: len(digits) + 1]
+        if min(levels.values()) >= k and not is_named_as_count(column.name):
+            if are_codes:
+                return _categorical(column, levels, markers + codes, k)
+            if len(counts) == 2 and not codes:
+                return _categorical(column, counts, markers, k)
+    if why_code(column, cells.combine_chunks()):
         return _categorical(column, counts, markers, k)
     return _numeric(column, numbers, texts, k)
 
@@ -224,13 +254,19 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
         return _Entry(None, "free text, or too many rare values")
     if rare and len(counts) > SHARED_LEVELS_MAX:
         return _Entry(None, "it has many levels, and some are rare; group them, or declare all that any site has")
+    if (
+        not 1 < len(counts) <= DIGIT_LEVELS_MAX
+        and not _pair(counts)
+        and _PLACE_WORDS & set(name_words(column.name)[-1:])
+    ):
+        return _Entry(None, "other sites probably have other places; to use it, declare the levels of all sites")
     codes = tuple(code for code, rows in markers.items() if rows >= k or as_number(code) is None)
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
     comment = "; ".join(notes)
     if rare:
         notes.append(
-            f"did not list {listed(rare)}, with fewer than {k} rows here. Add standard categories to `levels` now, "
-            "or the approval will ask about those rows"
+            f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
+            f"avoid an amendment by writing: levels = {json.dumps(in_r_order(counts), ensure_ascii=False)}"
         )
     entry = CategoricalColumn(levels=levels, missing=codes)
     return _Entry(entry, comment, column.missing + markers.total(), notes)
@@ -243,10 +279,7 @@ def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
         return Counter(), Counter()
     texts = as_text(values.field("values")).to_pylist()
     counts = merged_spellings(Counter(dict(zip(texts, values.field("counts").to_pylist(), strict=True))))
-    # "None" is a usual level, and ND may be North Dakota.
-    markers = Counter(
-        {text: rows for text, rows in counts.items() if text in ("NA", "NaN") or (is_na(text) and not text.isalpha())}
-    )
+    markers = Counter({text: rows for text, rows in counts.items() if is_marker(text)})
     if "-" in markers and "+" in counts:
         del markers["-"]
     return counts - markers, markers
@@ -274,7 +307,7 @@ def _pair(counts: Collection[str]) -> tuple[str, ...]:
 
 def _is_time(name: str) -> bool:
     words = set(name_words(name))
-    if words & {"age", "id", "birth"} or words == {"year"}:
+    if words & {"age", "id", "birth"} or words in ({"year"}, {"month"}, {"day"}) or _WINDOW.search(name):
         return False
     return bool(words & _TIME_WORDS) or (len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES)
 

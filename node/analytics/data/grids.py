@@ -1,17 +1,21 @@
-"""Round cut points and time grids. They follow the bulk of a site's values, never its minimum or maximum."""
+"""Cut points and time grids. Drafted ones are round, and follow the bulk of the values, never their extremes."""
 
 import math
+from itertools import groupby, pairwise
 
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.spec.plan import MAGNITUDE_MAX
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.plan import MAGNITUDE_MAX, TIME_GRID_MAX
 
+LISTED_MAX = 6
 BINS = 20
 TIME_STEPS = 250
 TAIL_SHARE = 0.02
-TIME_MARGIN = 2
-"""A time grid reaches this far beyond the site's bulk, because another site may have a longer follow-up."""
+TIME_SPANS = ((1, 1, 250), (5, 51, 250), (25, 51, 200))
+"""(factor, first, last): a time grid goes on in larger steps, because other sites may have a far longer follow-up."""
 
 
 def cut_points(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
@@ -24,14 +28,47 @@ def cut_points(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
 
 
 def time_grid(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
-    """250 or 500 round times; none if the values are too few, or not times."""
+    """600 round times; none if the values are too few, or not times."""
     bulk = _bulk(numbers, k)
     if bulk is None or bulk[0] < 0 or bulk[1] <= 0:
         return ()
     step = _round_step(bulk[1] / TIME_STEPS, numbers)
-    # The end is rounded far more coarsely than a step, so that it says little about any row.
-    steps = TIME_STEPS * min(TIME_MARGIN, math.ceil(TIME_MARGIN * bulk[1] / step / TIME_STEPS))
-    return _multiples(step, 1, steps)
+    return tuple(time for factor, first, last in TIME_SPANS for time in _multiples(step * factor, first, last))
+
+
+def parse_grid(text: str) -> tuple[float, ...]:
+    """Parse numbers such as `10,20,50`, in which `FROM:TO:STEP` stands for evenly spaced ones."""
+    grid: list[float] = []
+    for part in text.split(","):
+        match [as_number(number.strip()) for number in part.split(":")]:
+            case [float(number)]:
+                grid.append(number)
+            case [float(first), float(last), float(step)] if step > 0 and 0 <= (last - first) / step < TIME_GRID_MAX:
+                steps = int((last - first) / step + 1e-9)
+                grid += [float(f"{round(first + index * step, 12):.12g}") for index in range(steps + 1)]
+            case _:
+                raise AnalyticsError(
+                    f"invalid numbers {part[:100]!r}: write a list such as 10,20,50, "
+                    f"or FROM:TO:STEP with at most {TIME_GRID_MAX} steps, such as 30:3600:30"
+                )
+        if len(grid) > TIME_GRID_MAX:
+            raise AnalyticsError(f"more than {TIME_GRID_MAX} numbers: use larger steps")
+    return tuple(grid)
+
+
+def grid_text(grid: tuple[float, ...]) -> str | None:
+    """The form with `FROM:TO:STEP` that `parse_grid` reads; None if a list is about as short, or more exact."""
+    steps = [f"{high - low:.8g}" for low, high in pairwise(grid)]
+    parts, start = [], 0
+    for step, run in groupby(steps):
+        end = len(list(run)) + max(start - 1, 0)
+        parts.append(f"{grid[start]:.12g}:{grid[end]:.12g}:{step}")
+        start = end + 1
+    text = ", ".join(parts)
+    try:
+        return text if 0 < LISTED_MAX * len(parts) < len(grid) and parse_grid(text) == grid else None
+    except AnalyticsError:
+        return None
 
 
 def _bulk(numbers: NDArray[np.float64], k: int) -> tuple[float, float] | None:
@@ -40,7 +77,7 @@ def _bulk(numbers: NDArray[np.float64], k: int) -> tuple[float, float] | None:
     if len(values) <= 2 * tail:
         return None
     low, high = float(values[tail]), float(values[-tail - 1])
-    return (low, high) if max(-low, high) < MAGNITUDE_MAX / 10 else None
+    return (low, high) if max(-low, high) < MAGNITUDE_MAX / 100 else None
 
 
 def _round_step(least: float, numbers: NDArray[np.float64]) -> float:

@@ -4,7 +4,7 @@ Messages quote values, so they are for the data owner only.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,13 +14,22 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.analytics.data.choices import NO_CHOICES, Choices, option
-from node.analytics.data.values import is_code, match_levels, number_text, off_grid, spelling_key, suspected_codes
+from node.analytics.data.values import (
+    DIGIT_LEVELS_MAX,
+    is_code,
+    is_marker,
+    match_levels,
+    number_text,
+    off_grid,
+    spelling_key,
+    suspected_codes,
+)
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
-from node.analytics.spec.names import closest, listed
+from node.analytics.spec.names import LISTED_MAX, closest, listed
 from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
-from node.tables import Rows, TableSource, as_text, column_names, is_na, open_rows, plain, typed
+from node.tables import Rows, TableSource, as_text, column_names, open_rows, plain, typed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 UNDECLARED_CODE = -2
@@ -145,22 +154,28 @@ class LevelReader:
                 f"{name}: undeclared {_levels(codes)}. For a missing value, pass {options}; "
                 f"for a level, run: lepton study amend {option('--level', name, codes[0])}"
             )
-        if are_counts(self.column, [*common, *rare]):
+        rare_options = (
+            f"pass {option('--drop-undeclared', name)} to drop those rows, "
+            f"or {option('--omit', name)} to take part without the column"
+        )
+        if are_counts(self.column, {text: self.undeclared[text] for text in (*common, *rare)}, k):
             problems.append(
-                f"{name}: undeclared {_levels([*common, *rare])}. If the column is a count, "
-                f"run: lepton study amend {option('--numeric', name)}"
+                f"{name}: undeclared {_levels([*common, *rare])}; the study has {listed(self.column.levels)}. "
+                f"To make the column numeric, run: {_AMEND}. Or {rare_options}"
             )
+            return problems
         if common:
             problems.append(
                 f"{name}: undeclared {_levels(common)}; the study has {listed(self.column.levels)}. "
-                f"Recode other spellings with `lepton data convert`. To add new levels, run: {_AMEND}"
+                f"Recode other spellings with `lepton data convert`. To add new levels, run: {_AMEND}. "
+                f"Or pass {option('--omit', name)} to take part without the column"
             )
         if rare:
+            shown = [text for text in rare[:LISTED_MAX] if len(text) <= _SHOWN_CHARACTERS_MAX] or ["LEVEL"]
             problems.append(
-                f"{name}: undeclared {_levels(rare)}, with fewer than {k} rows here. Levels are public, so only add a "
-                f"standard category: lepton study amend {option('--level', name, rare[0][:_SHOWN_CHARACTERS_MAX])}. "
-                f"Or pass {option('--drop-undeclared', name)} to drop those rows, "
-                f"or {option('--omit', name)} to take part without the column"
+                f"{name}: undeclared {_levels(rare)}, with fewer than {k} rows here. Levels are public, so add only "
+                f"standard categories: lepton study amend {' '.join(option('--level', name, text) for text in shown)}. "
+                f"Or {rare_options}"
             )
         return problems
 
@@ -238,15 +253,19 @@ def means_missing(text: str, column: CategoricalColumn) -> bool:
     """Whether an undeclared value looks like a missing code. A 9 after the levels 1 to 8 doesn't."""
     number = as_number(text)
     if number is None:
-        return is_na(text)
+        return is_marker(text)
     return is_code(text) and (
         number < 0 or not {as_number(level) for level in column.levels} & {number - 1, number + 1}
     )
 
 
-def are_counts(column: CategoricalColumn, undeclared: Sequence[str]) -> bool:
-    """Whether a column that was drafted as 0 and 1 has other numbers at this site."""
-    return column.levels == ("0", "1") and bool(undeclared) and all(as_number(text) is not None for text in undeclared)
+def are_counts(column: CategoricalColumn, undeclared: Mapping[str, int], k: int) -> bool:
+    """Whether a column that was drafted as a few digits has other numbers here that cannot simply become levels."""
+    return (
+        all(len(level) == 1 and level.isdigit() for level in column.levels)
+        and all(as_number(text) is not None for text in undeclared)
+        and any(rows < k or len(column.levels) + len(undeclared) > DIGIT_LEVELS_MAX for rows in undeclared.values())
+    )
 
 
 def _cast_numbers(cells: Any) -> Any:

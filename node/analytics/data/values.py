@@ -11,13 +11,15 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from node.analytics.spec.conditions import as_number
-from node.tables import fold, typed
+from node.tables import fold, is_na, typed
 
 RESOLUTIONS = (0.01, 0.0001)
 """What a draft chooses from. Integers get 0.01 too, because another site may record decimals."""
 GRID_TOLERANCE = 1e-12
 """The relative error of a value on a grid. It allows for arithmetic such as 0.1 + 0.2."""
 GRID_STEPS_MAX = 2.0**52
+DIGIT_LEVELS_MAX = 6
+"""A column of single digits with more values is a count."""
 OTHER_ROWS_MIN = 20
 """The fewest other values from which a missing code can stand out."""
 
@@ -92,6 +94,11 @@ def off_grid(numbers: NDArray[np.float64], resolution: float) -> NDArray[np.bool
 def resolution_of(numbers: NDArray[np.float64]) -> float | None:
     """The coarsest of `RESOLUTIONS` that fits, if any."""
     return next((resolution for resolution in RESOLUTIONS if not off_grid(numbers, resolution).any()), None)
+
+
+def is_marker(text: str) -> bool:
+    """Whether a text marks a missing value even among categories. "None" is a usual level, and ND is North Dakota."""
+    return text in ("NA", "NaN", "nan") or (is_na(text) and not text.isalpha())
 
 
 def is_code(text: str) -> bool:

@@ -194,7 +194,8 @@ def encode_plan(plan: Plan) -> bytes:
     encoded = json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
     if len(encoded) > PLAN_BYTES_MAX:
         raise AnalyticsError(
-            f"the plan has {len(encoded):,} bytes, and the limit is {PLAN_BYTES_MAX:,}: remove columns, cohorts or time grids"
+            f"the plan has {len(encoded):,} bytes, but may have {PLAN_BYTES_MAX:,}: "
+            "remove columns, cohorts or time grids"
         )
     return encoded
 
