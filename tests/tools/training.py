@@ -47,7 +47,7 @@ from node.ledger.contracts.training import (
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
-from node.ml.ports import Learner, LearnerError, PreparedModel, Statistics, Trained
+from node.ml.ports import Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.proposals import PLAIN, proposal
 from tests.tools.virtual_time import VirtualLoop
@@ -172,6 +172,9 @@ class FakeLearner:
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         """See `Learner`."""
         return self._evaluation(-1)
+
+    async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
+        raise AssertionError("only a real learner has rows")
 
     def worked_s(self, job: Digest) -> float | None:
         """See `Learner`."""

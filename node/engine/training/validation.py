@@ -1,0 +1,109 @@
+"""Decides which models a `validate` query may name, and scores this member's held-out rows with them.
+
+Freely chosen weights are a free filter, which could isolate a row. So each site checks on the ledger that the model is
+the result of a job that all the query's sites trained, from weights that nobody supplied.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from node.analytics.queries.validate import frame_of
+from node.analytics.spec.validation import Validate
+from node.analytics.sums.frame import Frame
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.engine.training.results import Results
+from node.engine.training.site import Rows
+from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.target import Target, target_of
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import View, view
+from node.ledger.contracts.training import JobState, JobView
+from node.ml.ports import Learner, LearnerError
+
+CONTINUATIONS_MAX: Final = 16
+_ALTERNATIVE: Final = "Each member can score the model on its own rows with `lepton model evaluate`."
+
+
+def validated_job(state: StateReader, query: Validate, sites: Sequence[str]) -> JobView:
+    """The query's training job. Raises `LearnerError` unless these sites may validate its result."""
+    jobs = view(state, training.CONTRACT)
+    job = training.job(jobs, Digest(bytes.fromhex(query.job)))
+    if job is None or job.exact or JobSpec.lenient(job.terms.recipe).algorithm != FEDAVG:
+        raise LearnerError(f"There is no training job {query.job[:16]}. To list the jobs, run: lepton job list")
+    target = target_of(JobSpec.parse(job.terms.recipe).recipe)
+    if (why := _why_not(jobs, job, [OrgId(site) for site in sites], CONTINUATIONS_MAX)) is not None:
+        raise LearnerError(f"Cannot validate job {query.job[:16]}: {why}. {_ALTERNATIVE}")
+    if (target, "held-out rows") != (Target(query.task, query.outcome), query.cohort):
+        raise LearnerError(f"The query misstates the rows or the outcome of job {query.job[:16]}. Ask it again.")
+    return job
+
+
+class HeldOutScores:
+    """Reads the data that this member approved for the training job, not the study's."""
+
+    def __init__(self, org: OrgId, state: StateReader, learner: Learner, rows: Rows, results: Results) -> None:
+        self._org = org
+        self._state = state
+        self._learner = learner
+        self._rows = rows
+        self._results = results
+        self._lock = asyncio.Lock()
+
+    def permitted_job(self, query: Validate, sites: Sequence[str]) -> JobView:
+        """Like `validated_job`, but also check that this member may still use the job's data."""
+        job = validated_job(self._state, query, sites)
+        if (why := self._rows.why_not(job)) is not None:
+            raise LearnerError(f"Cannot use the data of job {query.job[:16]} any more: {why}")
+        return job
+
+    async def frame(self, query: Validate, sites: Sequence[str]) -> Frame:
+        """The labels and predictions. Raises `LearnerError`, `OSError`."""
+        job = self.permitted_job(query, sites)
+        assert job.result is not None, "the job is done"
+        training_rows = next(approval.rows for approval in job.approvals if approval.org == self._org)
+        # Two queries about one job would stop each other's process.
+        async with self._lock:
+            path = await self._results.restore(job, job.result.training_round, job.result.model)
+            model = await asyncio.to_thread(path.read_bytes)
+            try:
+                data = await self._rows.path(job.id)
+                scores = await self._learner.held_out_scores(job.id, model, data, training_rows)
+            finally:
+                await self._learner.close(job.id)
+                await self._rows.release(job.id)
+        return frame_of(scores.labels, scores.predictions, excluded=training_rows)
+
+
+def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: int) -> str | None:
+    spec = JobSpec.lenient(job.terms.recipe)
+    if job.state is not JobState.DONE or job.result is None:
+        return "it has not finished successfully"
+    if job.privacy_cost is not None or spec.claims_privacy:
+        return "it is differentially private, and exact statistics of its rows would void that guarantee"
+    if spec.claims_program:
+        return "its model is a program, whose code and initial weights the proposer chose"
+    if not spec.holds_out:
+        return "it held out no rows; train it with held_out = true"
+    if job.result.training_round == 0:
+        return "its best model is the initial one, from before any training"
+    rounds = [training.training_round(jobs, job.id, number + 1) for number in range(job.result.training_round)]
+    contributors = [record.candidates for record in rounds if record is not None]
+    if others := [org for org in sites if job.is_left_out(org) or not any(org in each for each in contributors)]:
+        return (
+            f"every data owner of the study must have trained it, but not {', '.join(others)}; use a study without them"
+        )
+    if len(contributors[-1]) < min(2, len(sites)):
+        return "one member alone trained the round that produced its model"
+    if spec.start is None:
+        return None
+    earlier = (
+        other
+        for other in training.jobs_of(jobs, sites[0])
+        if other.result is not None and other.result.model.hex() == spec.start.sha256 and other.proposed < job.proposed
+    )
+    if (origin := min(earlier, key=lambda other: other.proposed, default=None)) is None or not continuations:
+        return "it started from weights that its proposer supplied"
+    why = _why_not(jobs, origin, sites, continuations - 1)
+    return why and f"it continues job {origin.id.hex()[:16]}, which cannot be validated: {why}"
