@@ -65,7 +65,7 @@ class KaplanMeierProcedure(Procedure):
         groups = len(self._groups)
         return (
             Size(counts=groups * len(self._statuses)),
-            Size(counts=self._cells + groups),
+            Size(counts=self._cells + groups + 1),
             Size(reals=groups * (groups + 1)),
         )
 
@@ -108,7 +108,8 @@ class KaplanMeierProcedure(Procedure):
         statuses = (yield from counts(self.sizes[0].counts, self._summed_statuses)).reshape(groups, -1)
         self._require_events(statuses)
         totals = yield from counts(self.sizes[1].counts, self._summed_times)
-        events, censored = totals[:-groups].reshape(2, groups, -1)
+        events, censored = totals[: self._cells].reshape(2, groups, -1)
+        *hides_events, is_rounded = (totals[self._cells :] > 0).tolist()
         if (events.sum(1) != statuses[:, self._event]).any() or ((events + censored).sum(1) != statuses.sum(1)).any():
             raise InconsistentSumsError
         test = yield from self._test(events, censored)
@@ -119,9 +120,10 @@ class KaplanMeierProcedure(Procedure):
             "event_level": self._statuses[self._event],
             "by": query.by,
             "rows_per_step": self.analysis.k,
+            "is_rounded": is_rounded,
             "is_merged_by_site": self.own_cells,
             "groups": [
-                {"level": level, **self._publish(events[i], censored[i], hides_events=bool(totals[i - groups]))}
+                {"level": level, **self._publish(events[i], censored[i], hides_events=hides_events[i])}
                 for i, level in enumerate(self._groups)
                 if statuses[i].any()
             ],
@@ -185,13 +187,15 @@ class KaplanMeierProcedure(Procedure):
         return statuses
 
     def _summed_times(self, frame: Frame) -> Counts:
-        """The counts by status, group and time, followed by whether each group hides events."""
+        """The counts by status, group and time, then whether each group hides events, and any time is rounded."""
         cells = self._time_counts(frame)
         events = cells[0].sum(1)
         if self.own_cells:
             for group in range(len(self._groups)):
                 cells[:, group] = merge_steps(cells[0, group], cells[1, group], self.analysis.k)
-        return np.append(cells, cells[0].sum(1) < events)
+        times = frame.numbers[self._query.time]
+        above = np.append(self._grid, 0)[np.searchsorted(self._grid, times * _BELOW_ROUNDING_ERROR)]
+        return np.append(cells, [*(cells[0].sum(1) < events), (times < above * _BELOW_ROUNDING_ERROR).any()])
 
     def _time_counts(self, frame: Frame) -> Counts:
         """Events move up to the grid, so that the curve is right at its points. Censorings move to the nearest one."""

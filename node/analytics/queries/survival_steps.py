@@ -6,7 +6,7 @@ rows. So the steps are an ordinary survival data set, whose curve has no bias to
 
 import numpy as np
 
-from node.analytics.queries.survival import Counts, at_risk, median_span, product_limit
+from node.analytics.queries.survival import Counts, Floats, at_risk, median_span, product_limit
 
 
 def merge_steps(events: Counts, censored: Counts, k: int) -> tuple[Counts, Counts]:
@@ -21,6 +21,7 @@ def merge_steps(events: Counts, censored: Counts, k: int) -> tuple[Counts, Count
     else:
         kept, hidden = events, np.zeros_like(events)
     merged_events, merged_censored = _merge(kept, k), _merge(censored + hidden, k)
+    _keep_survivors(merged_events, merged_censored, product_limit(events, censored))
     if (median := _publishable_median(events, censored, k)) is not None:
         _move_crossing(merged_events, merged_censored, median)
     return merged_events, merged_censored
@@ -35,6 +36,22 @@ def _merge(counts: Counts, k: int) -> Counts:
         merged[np.searchsorted(cumulative, start + (end - start + 1) // 2)] = end - start
         start = end
     return merged
+
+
+def _keep_survivors(events: Counts, censored: Counts, exact: Floats) -> None:
+    """If merging has made the curve fall to 0, delay the last censorings to the last step, unless that fits much worse."""
+    if not (events.any() and censored.any() and exact[-1] > 0):
+        return
+    last_events, last_censored = np.flatnonzero(events)[-1], np.flatnonzero(censored)[-1]
+    if last_censored >= last_events:
+        return
+    delayed = censored.copy()
+    delayed[[last_censored, last_events]] = 0, censored[last_censored]
+    before, after = (
+        np.abs(product_limit(events, each) - exact)[: last_events + 1].max() for each in (censored, delayed)
+    )
+    if after <= before + exact[-1]:
+        censored[:] = delayed
 
 
 def _publishable_median(events: Counts, censored: Counts, k: int) -> int | None:

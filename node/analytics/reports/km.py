@@ -13,6 +13,7 @@ from node.analytics.queries.km import time_grid
 from node.analytics.queries.survival import at_risk, median_span, product_limit
 from node.analytics.reports.numbers import count_cell, fixed, number, p_value, plain, text_cell
 from node.analytics.reports.report import Cell, Curves, Report, Series, Table
+from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.procedure import Result
 
@@ -75,7 +76,8 @@ def report(result: Result, analysis: Analysis) -> Report:
     heading, test = result["by"] or "group", result["log_rank"]
     end = max(curve.steps[-1].time for curve in curves)
     ticks, grid = _ticks(end), time_grid(analysis, result["time"])
-    spacing = max(later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0)
+    gaps = [later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0]
+    spacing = " to ".join(dict.fromkeys(map(plain, (min(gaps), max(gaps))))) if result["is_rounded"] else ""
     facts = [("Event", f"{result['event']} = {result['event_level']}; other rows are censored")]
     caption = ""
     if test is not None:
@@ -88,15 +90,16 @@ def report(result: Result, analysis: Analysis) -> Report:
     elif result["by"] is not None:
         facts.append(("Log-rank test", "undefined, because no two groups are at risk of the same event"))
     rows_per_step = result["rows_per_step"]
-    merging = f"; steps of at least {rows_per_step} rows" if rows_per_step > 1 else ""
+    caption += f"Time resolution {spacing}. " if spacing else ""
+    caption += f"Steps of at least {rows_per_step} rows." if rows_per_step > 1 else ""
     figure = Curves(
         "survival",
         result["time"],
         "Survival probability",
-        tuple(map(_series, curves)),
+        tuple(_series(curve, result["by"]) for curve in curves),
         ticks,
         tuple(tuple(map(curve.at_risk_at, ticks)) for curve in curves),
-        f"{caption}Time resolution {plain(spacing)}{merging}.",
+        caption.rstrip(),
     )
     title = f"Kaplan-Meier estimate of {result['time']}" + (f" by {result['by']}" if result["by"] else "")
     tables = (
@@ -111,7 +114,13 @@ def report(result: Result, analysis: Analysis) -> Report:
         | {"steps": list(map(asdict, curve.steps)), "at_risk": list(numbers)}
         for curve, numbers in zip(curves, figure.at_risk, strict=True)
     ]
-    json = {**result, "groups": groups, "log_rank": test, "time_resolution": spacing, "at_risk_times": list(ticks)}
+    json = {
+        **result,
+        "groups": groups,
+        "log_rank": test,
+        "time_resolution": max(gaps) if spacing else 0.0,
+        "at_risk_times": list(ticks),
+    }
     facts.append(("Resolution", _describe_resolution(result, spacing)))
     return Report(title, tables, tuple(facts), _warnings(result, curves, grid, end), figure, json)
 
@@ -139,9 +148,9 @@ def _ticks(end: float) -> tuple[float, ...]:
     return tuple(tick for index in range(TICKS_MAX) if (tick := float(f"{index * digit}e{power}")) <= end)
 
 
-def _series(curve: _Curve) -> Series:
+def _series(curve: _Curve, by: str | None) -> Series:
     points = [(0.0, 1.0, 1.0, 1.0), *((step.time, step.survival, step.ci_low, step.ci_high) for step in curve.steps)]
-    return Series(curve.label, *zip(*points, strict=True))
+    return Series(curve.label if by in (None, SITE) else f"{by} = {curve.label}", *zip(*points, strict=True))
 
 
 def _median_table(heading: str, curves: list[_Curve], *, is_merged: bool) -> Table:
@@ -191,8 +200,8 @@ def _estimates(step: _Step) -> list[Cell]:
     return [Cell(value, fixed(value, 2)) for value in (step.survival, step.ci_low, step.ci_high)]
 
 
-def _describe_resolution(result: Result, spacing: float) -> str:
-    text = f"times are rounded to a grid with gaps of up to {plain(spacing)}"
+def _describe_resolution(result: Result, spacing: str) -> str:
+    text = f"times are rounded to a grid with gaps of {spacing}" if spacing else "no time needed rounding"
     if (rows := result["rows_per_step"]) == 1:
         return text
     where = " at each site" if result["is_merged_by_site"] else ""
@@ -222,8 +231,6 @@ def _warnings(result: Result, curves: list[_Curve], grid: tuple[float, ...], end
             f"Some events are after the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
             f"Extend it with `lepton study amend --time-grid {result['time']}=FROM:TO:STEP`."
         )
-    if rows > 1 and bisect_right(grid, end) < COARSE_GRID_POINTS:
-        warnings.append(
-            "The time grid is coarse. Unless the times are too, refine it with `lepton study amend --time-grid`."
-        )
+    if result["is_rounded"] and bisect_right(grid, end) < COARSE_GRID_POINTS:
+        warnings.append("The time grid is coarse. Refine it with `lepton study amend --time-grid`.")
     return tuple(warnings)

@@ -148,13 +148,24 @@ def test_steps_are_at_the_median_of_their_rows() -> None:
     assert counts_of(report.json["groups"][0]) == [(3, 5, 0), (53, 6, 0), *censored]
 
 
+def test_merging_does_not_make_the_curve_fall_to_zero() -> None:
+    group = km([*range(1, 21), 16, 16, 17, 17, 30], [1] * 20 + [0] * 5).json["groups"][0]
+
+    assert counts_of(group)[-1] == (18, 5, 5)
+
+
+def test_times_on_the_grid_are_reported_as_exact() -> None:
+    assert dict(km(rules=False).facts)["Resolution"] == "no time needed rounding"
+    assert km(TIME + 0.5, rules=False).json["time_resolution"] == 1
+
+
 def test_events_round_up_and_censorings_round_to_the_nearest_grid_point() -> None:
     times = np.repeat([0, 0.01, 0.1 + 0.2, 0.14, 0.16], 5)
 
     report = km(times, np.repeat([1, 1, 1, 0, 0], 5), grid=(0.1, 0.2, 0.3, 0.4))
 
     assert counts_of(report.json["groups"][0]) == [(0, 5, 0), (0.1, 5, 5), (0.2, 0, 5), (0.3, 5, 0)]
-    assert "Time resolution 0.1; steps of at least 5 rows" in getattr(report.figure, "caption", "")
+    assert "Time resolution 0.1. Steps of at least 5 rows" in getattr(report.figure, "caption", "")
 
 
 def test_events_beyond_the_grid_are_censored_at_its_end() -> None:
