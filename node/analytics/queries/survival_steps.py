@@ -39,7 +39,7 @@ def _merge(counts: Counts, k: int) -> Counts:
 
 
 def _keep_survivors(events: Counts, censored: Counts, exact: Floats) -> None:
-    """If merging has made the curve fall to 0, delay the last censorings to the last step, unless that fits much worse."""
+    """If merging made the curve fall to 0, delay the last censorings to that step, unless the fit is much worse."""
     if not (events.any() and censored.any() and exact[-1] > 0):
         return
     last_events, last_censored = np.flatnonzero(events)[-1], np.flatnonzero(censored)[-1]

@@ -1,7 +1,7 @@
 """Decides which models a `validate` query may name, and scores this member's held-out rows with them.
 
 Freely chosen weights are a free filter, which could isolate a row. So each site checks on the ledger that the model is
-the result of a job that all the query's sites trained, from weights that nobody supplied.
+the result of a job that exactly the query's sites trained, from weights that nobody supplied.
 """
 
 import asyncio
@@ -90,10 +90,10 @@ def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: in
         return "its best model is the initial one, from before any training"
     rounds = [training.training_round(jobs, job.id, number + 1) for number in range(job.result.training_round)]
     contributors = [record.candidates for record in rounds if record is not None]
-    if others := [org for org in sites if job.is_left_out(org) or not any(org in each for each in contributors)]:
-        return (
-            f"every data owner of the study must have trained it, but not {', '.join(others)}; use a study without them"
-        )
+    trainers = sorted({org for each in contributors for org in each if not job.is_left_out(org)})
+    if trainers != sorted(sites):
+        # With a choice of sites, two results would differ by one site's sums.
+        return f"it needs a study whose data owners are the members that trained it: {', '.join(trainers)}"
     if len(contributors[-1]) < min(2, len(sites)):
         return "one member alone trained the round that produced its model"
     if spec.start is None:
