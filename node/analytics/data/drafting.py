@@ -167,9 +167,6 @@ def _left_out(column: DraftColumn, cells: Any) -> _Entry | None:
         return _Entry(None, "it has no numbers or text here; declare it if other sites have it")
     if column.type in ("date", "time"):
         return _Entry(None, "a date; compute a duration or an age from it")
-    # Days of follow-up are often all distinct.
-    if not _is_time(column.name) and why_identifier(column, cells.combine_chunks(), pc.count_distinct(cells).as_py()):
-        return _Entry(None, "probably an identifier")
     return None
 
 
@@ -200,6 +197,9 @@ def _exact_times(numbers: Any) -> tuple[float, ...]:
 
 
 def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
+    # Days of follow-up are often all distinct.
+    if not _is_time(column.name) and why_identifier(column, cells.combine_chunks(), pc.count_distinct(cells).as_py()):
+        return _Entry(None, "probably an identifier")
     counts, markers = _levels(cells)
     numbers, texts = _numbers(cells)
     # Words such as "unknown" may fill most of a column of measurements.
@@ -220,7 +220,7 @@ def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
         if min(levels.values()) >= k and not is_named_as_count(column.name):
             if are_codes:
                 return _categorical(column, levels, markers + codes, k)
-            if len(counts) == 2 and not codes:
+            if len(counts) == 2 and min(counts.values()) >= k:
                 return _categorical(column, counts, markers, k)
     if why_code(column, cells.combine_chunks()):
         return _categorical(column, counts, markers, k)

@@ -190,7 +190,7 @@ def read_rows(
     rows, readers = read_columns(source, plan, choices, read_as)
     problems = [_absent(name, source, plan) for name in plan.columns if name not in (*rows.names, *choices.omit)]
     for name, reader in readers.items():
-        if name not in choices.drop_undeclared:
+        if isinstance(reader, NumberReader) or name not in choices.drop_undeclared:
             problems += reader.problems(plan.k)
     if problems:
         more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
@@ -203,7 +203,7 @@ def read_rows(
     kept = np.ones(frame.rows, np.bool_)
     for name in choices.drop_incomplete:
         kept &= frame.present(name)
-    for name in choices.drop_undeclared:
+    for name in frame.codes.keys() & choices.drop_undeclared:
         is_undeclared = frame.codes[name] == UNDECLARED_CODE
         kept &= ~is_undeclared
         frame.codes[name][is_undeclared] = MISSING_CODE
@@ -213,10 +213,8 @@ def read_rows(
 
 def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
     """Read the plan's columns without judging them. An absent column is all missing."""
-    for name in (*choices.missing, *choices.omit, *choices.drop_incomplete):
+    for name in (*choices.missing, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
-    for name in choices.drop_undeclared:
-        plan.categorical(name)
     wanted = [name for name in plan.columns if name not in choices.omit]
     texts = {name: column.levels for name, column in plan.columns.items() if isinstance(column, CategoricalColumn)}
     rows = open_rows(source, columns=wanted, texts=texts, only=True, read_as=read_as)

@@ -23,12 +23,13 @@ DIGIT_LEVELS_MAX = 6
 OTHER_ROWS_MIN = 20
 """The fewest other values from which a missing code can stand out."""
 
+_NUMBER_CHARACTERS_MAX = 100
 _CODE = re.compile(r"0|-[1-9]|-?(9+|9+[78]|88+|77+)(\.9+)?")
 
 
 def spelling_key(text: str) -> str:
     """Equal for the spellings of one value, such as 1 and 1.0, or True and TRUE."""
-    if as_number(text) is None:
+    if len(text) > _NUMBER_CHARACTERS_MAX or as_number(text) is None:
         return fold(text)
     # Unlike a float, a ratio keeps all the digits of a long code.
     return str(Decimal(text).as_integer_ratio())
@@ -126,7 +127,8 @@ def suspected_codes(numbers: NDArray[np.float64]) -> dict[str, int]:
 def _stands_out(code: float, rows: int, others: NDArray[np.float64]) -> bool:
     least, most = others.min(), others.max()
     if code < 0 <= least:
-        return True
+        # -1 may also be the first point of a short scale.
+        return code != -1 or most > 2 * DIGIT_LEVELS_MAX
     low, high = np.quantile(others, (0.25, 0.75))
     gap = max(least - code, code - most)
     if code == 0:
