@@ -84,6 +84,12 @@ def with_complete_cases(plan: Plan, columns: Sequence[str]) -> tuple[Plan, str]:
     return with_cohort(plan, None, (), columns)
 
 
+def only_columns(plan: Plan, columns: Sequence[str]) -> Plan:
+    """The plan of a local query: its own columns, so that a typo in another one doesn't stop it, and all rows."""
+    kept = {name: plan.column(name) for name in columns if name != SITE}
+    return parse_plan({"k": plan.k, "columns": kept, "cohorts": {ALL: {}}})
+
+
 def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Sequence[str]) -> str:
     """A free name that describes the cohort and needs no quoting in a shell."""
     text = " ".join([*where, *(["complete", *complete] if complete else [])])

@@ -6,7 +6,7 @@ The plan goes on the ledger, so neither it nor its comments have a level with fe
 import json
 import re
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Any
@@ -14,10 +14,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from node.analytics.data.amending import cohort_name
 from node.analytics.data.grids import cut_points, time_grid
-from node.analytics.data.reading import require_readable
+from node.analytics.data.reading import parse_numbers, require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     OTHER_ROWS_MIN,
@@ -49,7 +50,7 @@ from node.analytics.spec.plan import (
     Plan,
     parse_plan,
 )
-from node.tables import DraftColumn, TableSource, as_text, draft_columns, open_rows, plain, typed
+from node.tables import DraftColumn, Rows, TableSource, as_text, open_rows, plain, typed
 from node.tables.identifiers import is_named_as_count, name_words, why_code, why_identifier
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
@@ -97,17 +98,30 @@ class _Entry:
     notes: list[str] = field(default_factory=list)
 
 
+@dataclass(frozen=True, slots=True)
+class _Column:
+    info: DraftColumn
+    cells: Any
+    numbers: NDArray[np.float64]
+    """NaN for anything but a number."""
+    texts: Counter[str]
+    """The number of rows with each value that is not a number."""
+    counts: Counter[str]
+    """The number of rows with each level; empty if there are too many."""
+    markers: Counter[str]
+    """The number of rows with each missing-value marker."""
+
+
 def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
-    columns, rows, notes = _read(source, read_as)
-    entries = {column.name: _left_out(column, cells) or _shared(column, cells, k) for column, cells in columns}
+    rows, entries = _read(source, read_as, lambda column: _shared(column, k))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
     ]
     for name in times[TIME_COLUMNS_MAX:]:
         if (column := entries[name].column) is not None:
             entries[name] = replace(entries[name], column=column.model_copy(update={"time_grid": ()}))
-    return _draft(source, entries, _cohorts(entries, rows), k, notes)
+    return _draft(source, entries, _cohorts(entries, rows.count), k, rows.notes)
 
 
 def local_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Collection[str] = ()) -> Draft:
@@ -116,21 +130,20 @@ def local_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Coll
     It has every level and guesses no numeric missing code. Each numeric column may be a time or an exposure, and is
     categorical only if it has just 0 and 1, or is one of the `factors`.
     """
-    columns, _, _ = _read(source, read_as)
-    entries = {
-        column.name: _left_out(column, cells) or _local(column, cells, column.name in factors)
-        for column, cells in columns
-    }
+    _, entries = _read(source, read_as, lambda column: _local(column, column.info.name in factors))
     return _draft(source, entries, {ALL: Cohort()}, K_DEFAULT, ())
 
 
-def _read(source: TableSource, read_as: ReadAs) -> tuple[list[tuple[DraftColumn, Any]], int, tuple[str, ...]]:
+def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entry]) -> tuple[Rows, dict[str, _Entry]]:
     rows = open_rows(source, read_as=read_as)
     require_readable(rows, source)
-    batches = list(rows.batches)
-    columns = draft_columns(replace(rows, batches=iter(batches)))
-    cells = [pa.chunked_array([plain(batch.cells.column(name)) for batch in batches]) for name in rows.names]
-    return list(zip(columns, cells, strict=True)), rows.count, rows.notes
+    batches = [batch.cells for batch in rows.batches]
+    entries = {}
+    for name in rows.names:
+        cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
+        why_not = _why_unusable(name, cells, rows.types[name])
+        entries[name] = _Entry(None, why_not) if why_not else judge(_summarize(name, cells))
+    return rows, entries
 
 
 def _draft(
@@ -158,22 +171,30 @@ def _draft(
     )
 
 
-def _left_out(column: DraftColumn, cells: Any) -> _Entry | None:
-    if column.name == SITE:
-        return _Entry(None, SITE_IS_RESERVED)
-    if not is_name(column.name):
-        return _Entry(None, "its name is too long or has a control character; rename it")
-    if not column.values or as_text(cells.chunk(0)).null_count > cells.chunk(0).null_count:
-        return _Entry(None, "it has no numbers or text here; declare it if other sites have it")
-    if column.type in ("date", "time"):
-        return _Entry(None, "a date; compute a duration or an age from it")
-    return None
+def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
+    if name == SITE:
+        return SITE_IS_RESERVED
+    if not is_name(name):
+        return "its name is too long or has a control character; rename it"
+    if arrow_type.startswith(("date", "time")):
+        return "a date; compute a duration or an age from it"
+    if as_text(cells.drop_null()[:1]).null_count or cells.null_count == len(cells):
+        return "it has no numbers or text here; declare it if other sites have it"
+    return ""
 
 
-def _local(column: DraftColumn, cells: Any, is_factor: bool) -> _Entry:
-    counts, markers = _levels(cells)
-    numbers, texts = _numbers(cells)
-    is_numeric = column.type != "boolean" and 2 * texts.total() < column.values
+def _summarize(name: str, cells: Any) -> _Column:
+    numbers, at = parse_numbers(cells)
+    invalid = pc.value_counts(as_text(cells.take(at)))
+    texts = Counter(dict(zip(invalid.field("values").to_pylist(), invalid.field("counts").to_pylist(), strict=True)))
+    kind = "text" if texts else "number" if (np.abs(numbers - np.rint(numbers)) > 0).any() else "integer"
+    info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind])
+    return _Column(info, cells, numbers, texts, *_levels(cells))
+
+
+def _local(column: _Column, is_factor: bool) -> _Entry:
+    numbers, counts, markers = column.numbers, column.counts, column.markers
+    is_numeric = 2 * column.texts.total() < column.info.values
     if is_numeric and not is_factor and not (counts and _pair(counts)):
         return _Entry(
             NumericColumn(
@@ -188,7 +209,7 @@ def _local(column: DraftColumn, cells: Any, is_factor: bool) -> _Entry:
     return _Entry(CategoricalColumn(levels=_pair(counts) or in_r_order(counts), missing=tuple(markers)))
 
 
-def _exact_times(numbers: Any) -> tuple[float, ...]:
+def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
     """Every value, so that a curve steps as in R; none if there are too many, or if they cannot be times."""
     times = np.unique(numbers[~np.isnan(numbers)])
     return (
@@ -196,15 +217,16 @@ def _exact_times(numbers: Any) -> tuple[float, ...]:
     )
 
 
-def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
+def _shared(summary: _Column, k: int) -> _Entry:
+    column, cells, numbers = summary.info, summary.cells, summary.numbers
+    texts, counts, markers = summary.texts, summary.counts, summary.markers
     # Days of follow-up are often all distinct.
-    if not _is_time(column.name) and why_identifier(column, cells.combine_chunks(), pc.count_distinct(cells).as_py()):
+    may_identify = column.type != "number" and not _is_time(column.name)
+    if may_identify and _is_identifier(column, cells):
         return _Entry(None, "probably an identifier")
-    counts, markers = _levels(cells)
-    numbers, texts = _numbers(cells)
     # Words such as "unknown" may fill most of a column of measurements.
-    has_measurements = len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
-    if pa.types.is_boolean(cells.type) or (2 * texts.total() >= column.values and not has_measurements):
+    has_measurements = 0 < len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
+    if 2 * texts.total() >= column.values and not has_measurements:
         return _categorical(column, counts, markers, k)
     # A 9 after the levels 1 and 2 is a missing code.
     codes = Counter({text: rows for text, rows in counts.items() if is_code(text) and float(text) != 0})
@@ -222,12 +244,19 @@ def _shared(column: DraftColumn, cells: Any, k: int) -> _Entry:
                 return _categorical(column, levels, markers + codes, k)
             if len(counts) == 2 and min(counts.values()) >= k:
                 return _categorical(column, counts, markers, k)
-    if why_code(column, cells.combine_chunks()):
+    if why_code(column, cells):
         return _categorical(column, counts, markers, k)
     return _numeric(column, numbers, texts, k)
 
 
-def _numeric(column: DraftColumn, numbers: Any, texts: Counter[str], k: int) -> _Entry:
+def _is_identifier(column: DraftColumn, cells: Any) -> bool:
+    # Whole numbers that are too long for an integer, or that have an exponent, are judged as text.
+    if column.type == "integer" and pc.any(typed("integer", cells)[1]).as_py():
+        column = replace(column, types=["text"])
+    return bool(why_identifier(column, cells, pc.count_distinct(cells).as_py()))
+
+
+def _numeric(column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], k: int) -> _Entry:
     is_time = _is_time(column.name)
     suspected = {code: rows for code, rows in suspected_codes(numbers).items() if not (is_time and code == "0")}
     words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
@@ -274,6 +303,8 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
 
 def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
     """The rows of each value, and of each missing-value marker. Both are empty if there are too many values."""
+    if pc.count_distinct(cells[: 4 * LEVELS_MAX]).as_py() > LEVELS_MAX:
+        return Counter(), Counter()
     values = pc.value_counts(cells.drop_null())
     if len(values) > LEVELS_MAX:
         return Counter(), Counter()
@@ -283,14 +314,6 @@ def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
     if "-" in markers and "+" in counts:
         del markers["-"]
     return counts - markers, markers
-
-
-def _numbers(cells: Any) -> tuple[Any, Counter[str]]:
-    """The values with NaN for anything but a number, and the rows of each such text."""
-    cells = cells.combine_chunks()
-    values, invalid = typed("number", cells)
-    texts = pc.value_counts(as_text(cells.filter(invalid))).to_pylist()
-    return values.to_numpy(zero_copy_only=False), Counter({entry["values"]: entry["counts"] for entry in texts})
 
 
 def _pair(counts: Collection[str]) -> tuple[str, ...]:

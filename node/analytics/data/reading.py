@@ -5,6 +5,7 @@ Messages quote values, so they are for the data owner only.
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -35,6 +36,7 @@ from node.tables.read_as import AUTO_DETECT, ReadAs
 UNDECLARED_CODE = -2
 PROBLEMS_MAX = 20
 _SHOWN_CHARACTERS_MAX = 40
+_SAMPLE_CELLS = 100
 _AMEND = "lepton study amend --data FILE"
 
 
@@ -76,21 +78,16 @@ class NumberReader:
             self.first_off_grid = (int(rows[wrong[0]]), float(numbers[wrong[0]])) if len(wrong) else None
 
     def _parse(self, cells: Any, rows: NDArray[np.int64]) -> Any:
-        if pa.types.is_string(cells.type) and (numbers := _cast_numbers(cells)) is not None:
-            return numbers
-        if pa.types.is_boolean(cells.type):
-            cells = cells.cast(pa.int8())
-        values, invalid = typed("number", cells)
-        at = pc.indices_nonzero(invalid)
-        if self.first_text is None:
+        values, at = parse_numbers(cells)
+        if len(at) and self.first_text is None:
             texts = pc.fill_null(as_text(cells.take(at)), str(cells.type))
             for entry in pc.value_counts(texts).to_pylist():
                 text = entry["values"]
                 if (code := self._texts.get(spelling_key(text))) is None:
-                    self.first_text = (int(rows[at[pc.index(texts, text).as_py()].as_py()]), text)
+                    self.first_text = (int(rows[at[pc.index(texts, text).as_py()]]), text)
                     break
                 self.coded[code] += entry["counts"]
-        return values.to_numpy(zero_copy_only=False)
+        return values
 
     def problems(self, k: int) -> list[str]:
         problems = []
@@ -266,14 +263,17 @@ def are_counts(column: CategoricalColumn, undeclared: Mapping[str, int], k: int)
     )
 
 
-def _cast_numbers(cells: Any) -> Any:
-    """Parse text in which every cell is a finite number, several times as fast as `typed`; otherwise return None."""
-    try:
-        values = cells.cast(pa.float64())
-    except pa.ArrowInvalid:
-        return None
-    numbers = values.to_numpy(zero_copy_only=False)
-    return numbers if np.isfinite(numbers).sum() == len(cells) - cells.null_count else None
+def parse_numbers(cells: Any) -> tuple[NDArray[np.float64], NDArray[np.intp]]:
+    """The values, with NaN for anything but a finite number, and the indices of the cells that hold something else."""
+    if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
+        # A plain cast is several times as fast as `typed`, but a failed one is slow, so a few cells are tried first.
+        with suppress(pa.ArrowInvalid):
+            cells[:_SAMPLE_CELLS].cast(pa.float64())
+            numbers = cells.cast(pa.float64()).to_numpy(zero_copy_only=False)
+            if np.count_nonzero(np.isfinite(numbers)) == len(cells) - cells.null_count:
+                return numbers, np.empty(0, np.intp)
+    values, invalid = typed("number", cells)
+    return values.to_numpy(zero_copy_only=False), np.flatnonzero(invalid.to_numpy(zero_copy_only=False))
 
 
 def _absent(name: str, source: TableSource, plan: Plan) -> str:
