@@ -1,0 +1,126 @@
+"""Reading a site's table against a plan."""
+
+import io
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from node.analytics.data.choices import Choices, by_column
+from node.analytics.data.reading import read_rows
+from node.analytics.errors import AnalyticsError
+from tests.tools.site_tables import NUMERIC, levels, plan_of, source_of, table
+
+
+@pytest.mark.parametrize(
+    ("declared", "cells", "codes"),
+    [
+        (("0", "1"), ["0.0", "1.0", None, "1"], [0, 1, -1, 1]),
+        (("0", "1"), ["False", "TRUE", "yes", "no"], [0, 1, 1, 0]),
+        (("FALSE", "TRUE"), ["True", "false", "1", "0.0"], [1, 0, 1, 0]),
+        (("Female", "Male"), ["male ", "FEMALE"], [1, 0]),
+        (("1.1", "1.10"), ["1.10", "1.1"], [1, 0]),
+        (("None", "NA"), ["NA", "None"], [1, 0]),
+    ],
+)
+def test_spellings_of_a_level_match(declared, cells, codes):
+    frame = read_rows(table({"x": cells}), plan_of({"x": levels(*declared)})).frame
+
+    assert frame.codes["x"].tolist() == codes
+
+
+def test_full_precision_values_are_not_rounded():
+    values = np.random.default_rng(0).normal(size=50).tolist()
+
+    frame = read_rows(table({"x": values}), plan_of({"x": NUMERIC})).frame
+
+    assert frame.numbers["x"].tolist() == values
+
+
+def test_missing_codes_of_the_plan_and_the_owner_apply():
+    plan = plan_of({"x": NUMERIC | {"missing": ["-9", "unknown"]}, "g": levels("1", "2", missing=["9"])})
+    source = table({"x": ["-9.0", "Unknown", "999", "2.5", "NA"], "g": ["9.0", "1", "2", "1", "2"]})
+
+    rows = read_rows(source, plan, Choices(missing={"x": ("999",)}))
+
+    assert rows.frame.present("x").tolist() == [False, False, False, True, False]
+    assert rows.frame.codes["g"].tolist() == [-1, 0, 1, 0, 1]
+    assert "x: '999' is read as missing in 1 row" in rows.notes
+
+
+@pytest.mark.parametrize(
+    ("column", "cells", "message"),
+    [
+        (NUMERIC, [1, 2, "<5", 4], "'<5' in row 3 is not a number.*--missing 'x=<5'"),
+        (NUMERIC, [1, 2, "inf", 4], "'inf' in row 3 is not a number"),
+        (NUMERIC | {"resolution": 0.1}, [0.1 + 0.2, 0.25], "0.25 in row 2 does not fit.*study amend --data"),
+        (NUMERIC | {"resolution": 0.1}, [1, 1e-20], "in row 2 does not fit"),
+        (NUMERIC | {"resolution": 0.1}, [1, 1e300], "in row 2 does not fit"),
+        (levels("a"), ["a", *"bbbbb"], "undeclared level 'b'.*study amend --data"),
+        (levels("a"), ["a", "b"], "--level x=b.*--drop-undeclared x.*--omit x"),
+        (levels("0", "1"), [0, 1, 9], "--missing x=9"),
+        (levels("0", "1"), [0, 1, 2], "To make the column numeric"),
+        (levels("0", "1"), [0, 1, "0." + "0" * 5_000 + "1"], "undeclared"),
+    ],
+)
+def test_value_that_does_not_fit_is_an_error_with_a_remedy(column, cells, message):
+    with pytest.raises(AnalyticsError, match=message):
+        read_rows(table({"x": cells}), plan_of({"x": column}))
+
+
+def test_all_problems_are_reported_together():
+    plan = plan_of({"weight": NUMERIC, "g": levels("a")})
+
+    with pytest.raises(AnalyticsError, match=r"(?s)If it is 'weight_kg', rename.*--omit weight.*undeclared level 'b'"):
+        read_rows(table({"weight_kg": [1], "g": ["b"]}), plan)
+
+
+def test_unreadable_row_is_an_error():
+    with pytest.raises(AnalyticsError, match="row 2 cannot be read"):
+        read_rows(source_of(b"x,y\n1,2\n1,2,3\n4,5\n"), plan_of({"x": NUMERIC}))
+
+
+def test_owner_can_omit_columns_and_drop_rows():
+    plan = plan_of({"x": NUMERIC, "g": levels("a"), "absent": NUMERIC})
+    choices = Choices(omit=("absent",), drop_incomplete=("x",), drop_undeclared=("g",))
+
+    rows = read_rows(table({"x": [1, None, 3, 4], "g": ["a", "a", "b", None]}), plan, choices)
+
+    assert rows.kept.tolist() == [True, False, False, True]
+    assert not rows.frame.present("absent").any()
+
+
+@pytest.mark.parametrize(
+    ("cells", "code"),
+    [
+        ([*range(60, 100), 999], "999"),
+        ([*range(60, 100), 997, 998, 999], "997"),
+        ([*range(150, 300, 4), 0], "0"),
+        ([*range(40), -9, -9], "-9"),
+        ([0] * 30, "0"),
+        ([*range(60, 100)], None),
+        ([0] * 30 + [1, 2, 3] * 10, None),
+        ([-1, 0, 1, 2] * 10, None),
+    ],
+)
+def test_suspected_missing_code_is_reported_but_kept(cells, code):
+    rows = read_rows(table({"x": cells}), plan_of({"x": NUMERIC}))
+
+    assert rows.frame.numbers["x"].tolist() == cells
+    assert any(note.endswith(f"--missing x={code}") for note in rows.notes) if code else not rows.notes
+
+
+def test_parquet_types_are_read():
+    file = io.BytesIO()
+    pq.write_table(pa.table({"x": [1.5, float("nan")], "flag": [True, None], "y": [0.0, 1.0]}), file)
+    plan = plan_of({"x": NUMERIC, "flag": levels("FALSE", "TRUE"), "y": levels("0", "1")})
+
+    frame = read_rows(source_of(file.getvalue(), "parquet"), plan).frame
+
+    assert frame.present("x").tolist() == [True, False]
+    assert (frame.codes["flag"].tolist(), frame.codes["y"].tolist()) == ([1, -1], [0, 1])
+
+
+def test_option_values_are_grouped_by_column():
+    assert by_column("--level", "LEVEL", ["a=>=5", "`b=c`=1", "a=2"]) == {"a": (">=5", "2"), "b=c": ("1",)}
