@@ -1,6 +1,7 @@
 """Chooses the training job that this member works on.
 
 Members run one job at a time, in the order in which the jobs started on the ledger, so they all pick the same one.
+The queries of studies run beside it, in the same order.
 """
 
 from node.core.scheduling.scheduler import (

@@ -2,6 +2,7 @@
 
 - The current job is the active one that started first. Jobs that exclude this member come last, and abandoned jobs are
   skipped.
+- The oldest `QUERIES_AT_ONCE_MAX` queries run beside it. All participants run the oldest one, so none waits for ever.
 - If the ledger lists this member as absent, it submits `present` to rejoin, but not while it is loading data or backing
   off after a failure. It backs off further if the job fails at every participant, since retries then rarely help.
 - When a job is done, its result model is fetched once, unless this member has left the job.
@@ -13,6 +14,7 @@ from typing import assert_never
 from node.base.types import Digest, Instant, OrgId, Tick
 from node.ledger.contracts.training import JobState, JobView
 
+QUERIES_AT_ONCE_MAX = 8
 PRESENT_AGAIN_MS = 5_000
 """A `present` transaction that is not on the ledger is submitted again after this long."""
 RETRY_FIRST_MS = 1_000
@@ -111,6 +113,7 @@ class Scheduler:
         self._org = org
         self._jobs: tuple[JobView, ...] = ()
         self._current: Digest | None = None
+        self._running: tuple[Digest, ...] = ()
         self._failures: dict[Digest, int] = {}
         """The number of consecutive local failures, by job."""
         self._failed_ms: dict[Digest, int] = {}
@@ -128,8 +131,13 @@ class Scheduler:
 
     @property
     def current(self) -> Digest | None:
-        """The current job; None if there is none."""
+        """The current training job; None if there is none."""
         return self._current
+
+    @property
+    def running(self) -> tuple[Digest, ...]:
+        """The current job, and the queries that run beside it."""
+        return self._running
 
     def step(self, input_: Input, *, now: Instant) -> list[Effect]:
         """Process one input. The caller performs the effects in order."""
@@ -169,30 +177,29 @@ class Scheduler:
 
     def _choose(self) -> list[Effect]:
         queue = self._queue()
-        chosen = queue[0].id if queue else None
-        if chosen == self._current:
-            return []
-        effects: list[Effect] = [EndWork(self._current)] if self._current is not None else []
-        self._current = chosen
-        if chosen is not None:
-            effects.append(WorkOn(chosen))
-        return effects
+        training = [job.id for job in queue if job.study is None][:1]
+        queries = [job.id for job in queue if job.study is not None][:QUERIES_AT_ONCE_MAX]
+        before, self._running = self._running, (*training, *queries)
+        self._current = training[0] if training else None
+        return [
+            *(EndWork(job) for job in before if job not in self._running),
+            *(WorkOn(job) for job in self._running if job not in before),
+        ]
 
     def _rejoin(self, now_ms: int) -> list[Effect]:
-        self._wake_at = None
-        job = next((job for job in self._queue() if job.id == self._current), None)
-        if job is None or self._org not in job.absent:
-            if job is not None:
+        effects: list[Effect] = []
+        wake_times = []
+        for job in (job for job in self._jobs if job.id in self._running):
+            if self._org not in job.absent:
                 self._present_again_ms.pop(job.id, None)
-            return []
-        if job.id in self._loading or job.is_left_out(self._org):
-            return []
-        due_ms = max(self._present_again_ms.get(job.id, now_ms), self._retry_ms(job.id, now_ms))
-        if now_ms < due_ms:
-            self._wake_at = due_ms
-            return []
-        self._wake_at = self._present_again_ms[job.id] = now_ms + PRESENT_AGAIN_MS
-        return [SendPresent(job.id)]
+            elif job.id not in self._loading and not job.is_left_out(self._org):
+                due_ms = max(self._present_again_ms.get(job.id, now_ms), self._retry_ms(job.id, now_ms))
+                if now_ms >= due_ms:
+                    due_ms = self._present_again_ms[job.id] = now_ms + PRESENT_AGAIN_MS
+                    effects.append(SendPresent(job.id))
+                wake_times.append(due_ms)
+        self._wake_at = min(wake_times, default=None)
+        return effects
 
     def _retry_ms(self, job: Digest, now_ms: int) -> int:
         if job not in self._failures:
@@ -203,7 +210,8 @@ class Scheduler:
     def _fetch(self) -> list[Effect]:
         effects: list[Effect] = []
         for job in self._jobs:
-            is_done = job.state is JobState.DONE and self._org in job.terms.participants
+            # An exact job is done only once every participant has its result.
+            is_done = job.state is JobState.DONE and self._org in job.terms.participants and not job.exact
             result = job.result if is_done and not job.is_left_out(self._org) else None
             if result is not None and self._requested.get(job.id) != result.model:
                 self._requested[job.id] = result.model

@@ -2,7 +2,7 @@
 
 from node.base.types import OrgId
 from node.core.averaging.round_plan import has_left
-from node.ledger.contracts.training import JobView, TrainingRound
+from node.ledger.contracts.training import JobState, JobView, TrainingRound
 
 NOT_A_PARTICIPANT = "only the job's participants may fetch this, once they have approved it"
 HAS_LEFT = "a member that has left the job may fetch only the rounds that it took part in"
@@ -11,6 +11,11 @@ HAS_LEFT = "a member that has left the job may fetch only the rounds that it too
 def has_approved(job: JobView, org: OrgId) -> bool:
     """Whether this member's approval of the job is on the ledger."""
     return any(approval.org == org for approval in job.approvals)
+
+
+def is_intermediate(job: JobView, training_round: int) -> bool:
+    """Whether a round's state stays with each member that computed it: it may hold counts that a result withholds."""
+    return job.exact and (job.state is not JobState.DONE or training_round != job.training_round)
 
 
 def why_no_start(job: JobView, org: OrgId, peer: OrgId) -> str | None:

@@ -8,7 +8,9 @@ from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, FetchResult, Reduce
 from node.core.averaging.sum import Layout, Result, Total, reduce_range
 from node.core.averaging.sum.masks import Unmasker
+from node.core.averaging.types import FinalState
 from node.engine.exchange import Watch
+from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
@@ -17,7 +19,7 @@ from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
 from node.engine.training.step import REFUSED_MS, Services, Step, leaves_request, root_of
 from node.engine.training.threads import return_freed_memory, to_thread_if_large
-from node.ledger.contracts.training import sums_of
+from node.ledger.contracts.training import Ending, sums_of
 from node.ledger.contracts.training.ranges import by_span
 
 
@@ -92,7 +94,7 @@ class AllReduce:
         data.fetched[span] = piece.result
         data.lost.discard(span)
 
-    async def make_model(self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None) -> Digest:
+    async def make_model(self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None) -> Digest | FinalState:
         """Advance the base model by the sum, and store the result. Secure jobs need an `unmasker`."""
         data = step.running.data
         data.release_inputs(step.record.candidates)
@@ -102,15 +104,17 @@ class AllReduce:
         held = [result for result in results if result is not None]
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
         await return_freed_memory(step.job.length)
-        model = self._models.latest = await asyncio.to_thread(self._advance, step, base, total, earlier)
-        return model.digest
-
-    def _advance(self, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
         algorithm = self._services.algorithm(step.job)
+        model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
+        self._models.latest[step.job.id] = model
+        ending = model.state.ending
+        return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)
+
+    def _advance(self, algorithm: Algorithm, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
         state = algorithm.advance(base.state, step.record, total, earlier)
         assert len(state.body) <= algorithm.state_bytes_max, "the other members could not download this state"
         assert state.preprocessing == base.state.preprocessing, "`advance` must keep the state's preprocessing"
-        return self._models.write(step.job.id, step.record.training_round, state)
+        return self._models.write(step.job, step.record.training_round, state)
 
     def _weights(self, step: Step, contributors: Sequence[OrgId]) -> list[int]:
         return list(map(self._services.algorithm(step.job).weight, contributors))

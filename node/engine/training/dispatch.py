@@ -20,7 +20,8 @@ from node.core.averaging import (
     WorkOutcome,
 )
 from node.core.averaging.sum.shares import UnmaskError
-from node.core.averaging.types import Corrupt, FetchShares, Unmask
+from node.core.averaging.types import Corrupt, FetchShares, Unmask, Veto
+from node.engine.training.algorithms.interface import VetoError
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.round_data import RunningRound
@@ -50,6 +51,8 @@ class Dispatcher:
             return await self._perform(step, previous)
         except UnmaskError as error:
             return Corrupt(str(error))
+        except VetoError as veto:
+            return Veto(veto.rule)
 
     async def _perform(self, step: Step, previous: RunningRound | None) -> WorkOutcome:
         match step.work:

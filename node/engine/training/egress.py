@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.exchange import Served
@@ -43,9 +44,14 @@ class EgressPolicy:
     """The smallest allowed `minimum` of a job. The ledger finalizes no sum with fewer contributors than that."""
     allow_open_columns: bool = True
     """Whether jobs may share the names of categories that their recipe does not list."""
+    k_min: int = 1
+    """The smallest allowed k of a study."""
 
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
+        if job.study is not None:
+            # They depend on the study's plan, and on whether this member has data: see `study_violations`.
+            return []
         violations = []
         if self.values_max is not None and (values := _update_values(job)) > self.values_max:
             violations.append(f"egress.values_max is {self.values_max:,}, but the job's updates have {values:,} values")
@@ -67,6 +73,29 @@ class EgressPolicy:
             )
         if not self.allow_open_columns and has_open_columns(job.terms.recipe):
             violations.append("egress.allow_open_columns is false, but the job has columns with open = true")
+        return violations
+
+    def study_violations(self, k: int, sites: int, values: int = 0) -> list[str]:
+        """Describe each requirement that a study with this many data owners, or a query with sums of `values`, fails.
+
+        `norm_max` is in a model's units, and a plan lists all levels, so two of the settings don't concern studies.
+        """
+        violations = []
+        if k < self.k_min:
+            violations.append(f"egress.k_min is {self.k_min}, but the study has k = {k}")
+        if self.values_max is not None and values > self.values_max:
+            violations.append(f"egress.values_max is {self.values_max:,}, but the query's sums have {values:,} values")
+        if self.require_secure and sites < MASKING_SITES_MIN:
+            violations.append(
+                f"egress.require_secure is set, but masks hide a site's sums only among {MASKING_SITES_MIN} or more "
+                f"data owners, and the study has {sites}"
+            )
+        if self.epsilon_max is not None:
+            violations.append("egress.epsilon_max is set, but queries do not use differential privacy")
+        if sites < self.contributors_min:
+            violations.append(
+                f"egress.contributors_min is {self.contributors_min}, but the study's data owners number {sites}"
+            )
         return violations
 
     def why_not(self, job: JobView) -> str | None:

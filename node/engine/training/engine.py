@@ -1,6 +1,7 @@
 """The training event loop: follows jobs on the ledger, and performs the scheduler's effects.
 
-A single task runs `TrainingEngine.run` and makes all decisions. It leaves the current job's rounds to `Rounds`.
+A single task runs `TrainingEngine.run` and makes all decisions. It leaves the rounds of the current job, and of the
+queries that run beside it, to `Rounds`.
 After a restart, the engine resumes from the ledger and the files on disk.
 
 An unexpected error makes this member abandon the affected job until the next restart. Nothing else is affected.
@@ -65,6 +66,7 @@ from node.ledger.contracts.training import (
     CONTRACT,
     JobState,
     JobView,
+    Late,
     job,
 )
 from node.ml.ports import Learner, LearnerError
@@ -128,6 +130,7 @@ class TrainingEngine(Capability):
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
         services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms)
+        self._algorithm = services.algorithm
         self._models = Models(services, self._stay_out)
         self._starts = StartFiles(services, models, self._tasks, on_work_done)
         self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm)
@@ -136,7 +139,7 @@ class TrainingEngine(Capability):
         dispatcher = Dispatcher(
             org,
             InputChecker(services, self._models, self._secure),
-            Preprocessor(services, self._models, self._starts, self._report.on_notes),
+            Preprocessor(services, self._models, self._starts, self._report),
             Trainer(services, self._models, self._secure, rows, self._loader, self._report),
             AllReduce(services, self._models),
             self._secure,
@@ -166,6 +169,7 @@ class TrainingEngine(Capability):
             members=members,
             submit_call=self._submit_call,
             notify_scheduler=self._notify_scheduler,
+            stay_out=self._stay_out,
             on_work_done=on_work_done,
             wake=self._ready.set,
         )
@@ -202,8 +206,8 @@ class TrainingEngine(Capability):
         """Note which jobs the block may have changed."""
         self._jobs.on_block(writes)
         self._block_ms = self._clock.now().mono_ms
-        if self._jobs.is_stale or self._scheduler.current is not None:
-            # With a current job, every block matters, because it may end the permission to use the data.
+        if self._jobs.is_stale or self._scheduler.running:
+            # With a running job, every block matters, because it may end the permission to use the data.
             self._has_new_block = True
             self._ready.set()
 
@@ -257,10 +261,11 @@ class TrainingEngine(Capability):
                 with self._tasks.isolate_errors(effect.job):
                     self._perform_schedule(effect)
             if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
-                self._rounds.follow_ledger(self._jobs.views, self._scheduler.current)
+                self._rounds.follow_ledger(self._jobs.views, self._scheduler.running)
                 self._stop_if_unpermitted()
-                for late in self._jobs.self_reports():
-                    self._tasks.spawn(late.job, self._submit_call, "late", encode(late))
+                for report in self._jobs.self_reports():
+                    method = "late" if isinstance(report, Late) else "leave"
+                    self._tasks.spawn(report.job, self._submit_call, method, encode(report))
         self._rounds.process(now.mono_ms)
 
     def _failing_everywhere(self) -> frozenset[Digest]:
@@ -271,11 +276,15 @@ class TrainingEngine(Capability):
         changed, is_all = self._jobs.read()
         if is_all:
             self._starts.resume(changed)
+            changed += self._retention.ended_queries()
         else:
             self._starts.follow(changed)
         for id_ in self._secure.ended_jobs(None if is_all else changed):
             self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:
+            if job_view.study is not None:
+                self._follow_query(job_view)
+                continue
             if self._org not in job_view.terms.participants:
                 if job_view.is_left_out(self._org):
                     # The job started early. An attempt to approve it may have left a learner process with the data.
@@ -300,6 +309,22 @@ class TrainingEngine(Capability):
                 # The job may never have had its turn, but its learner process started when this member approved it.
                 self._tasks.spawn(job_view.id, self._end, job_view.id)
 
+    def _follow_query(self, query: JobView) -> None:
+        if self._org not in query.terms.participants or query.state is JobState.PROPOSED:
+            return
+        if query.active:
+            self._jobs.views[query.id] = query
+        else:
+            self._jobs.forget(query.id)
+            self._tasks.spawn(query.id, self._delete_states, query)
+
+    async def _delete_states(self, query: JobView) -> None:
+        """Delete an ended query's inputs, and later once more: a write that had begun cannot be cancelled."""
+        for wait_ms in (0, LINGER_DEADLINES * query.terms.progress_deadline_ms):
+            await asyncio.sleep(wait_ms / 1000)
+            self._models.latest.pop(query.id, None)
+            await self._retention.prune(query, query.training_round + 1)
+
     def _stay_out(self, job_view: JobView, why: str) -> None:
         """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late."""
         if job_view.active and job_view.id not in self._jobs.abandoned:
@@ -311,8 +336,7 @@ class TrainingEngine(Capability):
         """Free all memory of a job that has ended."""
         await asyncio.sleep(LINGER_DEADLINES * job_view.terms.progress_deadline_ms / 1000)
         self._jobs.forget(job_view.id)
-        if self._scheduler.current is None:
-            self._models.latest = None
+        self._models.keep_only(self._scheduler.running)
         self._has_new_block = True
         self._ready.set()
         # Let the event loop close the job's last round first.
@@ -342,6 +366,10 @@ class TrainingEngine(Capability):
 
     def _stop_if_unpermitted(self) -> None:
         """If the data may no longer be used, stop training and end the process that holds it."""
+        for query in filter(None, map(self._jobs.views.get, self._scheduler.running)):
+            if query.study is not None:
+                with self._tasks.isolate_errors(query.id):
+                    self._leave_if_unpermitted(query)
         current = self._current_job()
         if current is None:
             return
@@ -349,8 +377,16 @@ class TrainingEngine(Capability):
             if (why := self._rows.why_not(current)) is not None:
                 self._stop_training(current, why)
 
+    def _leave_if_unpermitted(self, query: JobView) -> None:
+        try:
+            why = self._algorithm(query).why_not()
+        except LearnerError as error:
+            why = str(error)
+        if why is not None:
+            self._stay_out(query, why)
+
     def _stop_training(self, current: JobView, why: str) -> None:
-        self._rounds.stop_training(current.id, why)
+        self._rounds.stop_training(current, why)
         if self._unpermitted_job != current.id:
             self._unpermitted_job = current.id
             self._log(f"{current.name}: {why}")
@@ -383,11 +419,14 @@ class TrainingEngine(Capability):
     def _perform_schedule(self, effect: ScheduleEffect) -> None:
         match effect:
             case WorkOn(job_id):
-                self._report.begin(job_id)
-                self._models.latest = None
+                if job_id == self._scheduler.current:
+                    self._report.begin(job_id)
+                    self._models.keep_only(set(self._scheduler.running) - {job_id})
             case EndWork(job_id):
-                self._tasks.spawn(job_id, self._end, job_id)
                 job_view = job(view(self._state, CONTRACT), job_id)
+                if job_view is not None and job_view.study is not None:
+                    return
+                self._tasks.spawn(job_id, self._end, job_id)
                 if job_view is not None and not job_view.active:
                     # This member's last update can no longer be requested.
                     self._tasks.spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)

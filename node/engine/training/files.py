@@ -122,6 +122,20 @@ class TrainingFiles:
         self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
         return digest
 
+    def write_state(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
+        """Encrypt and store an exact job's intermediate state, and return its SHA-256. Raises `OSError`."""
+        file = b"".join(parts)
+        self.write_sealed(_state_name(job, training_round), file)
+        return file_digest(file)
+
+    def state(self, job: Digest, training_round: int) -> bytes | None:
+        """The intermediate state that this member computed in a round, if it exists and can be read."""
+        return self.read_sealed(_state_name(job, training_round))
+
+    def jobs_with_inputs(self) -> set[str]:
+        """The short ids of the jobs that have encrypted files."""
+        return {path.name.partition("-")[0] for path in self._inputs.glob("*-*.sealed")}
+
     def model(self, job: Digest, training_round: int, digest: Digest) -> bytes | None:
         """The model file of a training round, if it exists and has this SHA-256."""
         try:
@@ -334,6 +348,11 @@ def _short(job: Digest) -> str:
 def input_name(job: Digest, training_round: int, part: str = "") -> str:
     """The name of a round's update, or of another `part` of its inputs. `forget` deletes all of them."""
     return f"{_short(job)}-{part and f'{part}-'}{training_round}.sealed"
+
+
+def _state_name(job: Digest, training_round: int) -> str:
+    """A round's state is an input of the next round, and is deleted with that round's other inputs."""
+    return input_name(job, training_round + 1, "state")
 
 
 def _tombstone(model: Path) -> Path:

@@ -7,7 +7,10 @@ from node.base.types import Digest, OrgId
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
-from node.ledger.contracts.training import CONTRACT, JobView, Late, Phase, awaited_in, changed_jobs, job, jobs_of
+from node.ledger.contracts.training import CONTRACT, JobView, Late, Leave, Phase, awaited_in, changed_jobs, job, jobs_of, open_queries
+
+SITE_ERROR = "site-error"
+"""The only reason that is published when this member cannot continue a query. The error may quote rows."""
 
 
 class OwnJobs:
@@ -24,8 +27,8 @@ class OwnJobs:
         """Whether a block may have changed a job or the members since the last `read`."""
         self._unread: set[Digest] | None = None
         """Jobs that changed since they were last read; None means that all must be read."""
-        self._self_reports: dict[Digest, Late] = {}
-        """The last `late` that this member submitted about itself, by abandoned job."""
+        self._self_reports: dict[Digest, Late | Leave] = {}
+        """The last report that this member submitted about itself, by abandoned job."""
 
     def on_block(self, writes: Writes | None) -> None:
         """Note which jobs the block may have changed. None stands for any change."""
@@ -42,7 +45,7 @@ class OwnJobs:
         self._unread, self.is_stale = set(), False
         if unread is None:
             self.views.clear()
-            return list(jobs_of(training, self._org)), True
+            return [*jobs_of(training, self._org), *open_queries(training)], True
         return [job_view for id_ in unread if (job_view := job(training, id_)) is not None], False
 
     def forget(self, job_id: Digest) -> None:
@@ -55,17 +58,25 @@ class OwnJobs:
         """Why this member cannot work on each active job that it has abandoned, or that has one of these errors."""
         reasons = errors | self.abandoned
         jobs = (job_view for job_view in self.views.values() if job_view.active and not job_view.is_left_out(self._org))
+        jobs = (job_view for job_view in jobs if job_view.study is None)
         return {job_view.id.hex(): reason for job_view in jobs if (reason := reasons.get(job_view.id))}
 
-    def self_reports(self) -> Iterator[Late]:
-        """New `late` reports for abandoned jobs that wait for this member. The others may lack a quorum for them."""
+    def self_reports(self) -> Iterator[Late | Leave]:
+        """New `late` reports for abandoned jobs that wait for this member. The others may lack a quorum for them.
+
+        A query cannot continue without this member, so it leaves instead.
+        """
         for job_view in self.views.values():
             if not job_view.active or job_view.id not in self.abandoned:
                 continue
             record = job_view.current
-            if record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
+            report: Late | Leave
+            if job_view.study is not None:
+                report = Leave(job_view.id, SITE_ERROR)
+            elif record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
                 continue
-            late = Late(job_view.id, record.training_round, record.phase, record.attempt, self._org)
-            if self._self_reports.get(job_view.id) != late:
-                self._self_reports[job_view.id] = late
-                yield late
+            else:
+                report = Late(job_view.id, record.training_round, record.phase, record.attempt, self._org)
+            if self._self_reports.get(job_view.id) != report:
+                self._self_reports[job_view.id] = report
+                yield report

@@ -1,12 +1,13 @@
 """Provides the models of closed rounds: from memory, from disk, or from other participants.
 
 A quorum of the participants chooses each model file, so it is checked against the approved job before it is stored or
-used.
+used. In an exact job, that is not enough: a member uses only the states that it computed itself, and keeps them
+encrypted. Only the last one becomes a model file.
 """
 
 import asyncio
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +15,9 @@ from pathlib import Path
 from node.base.types import Digest
 from node.core.averaging.sum import Layout, RuleError
 from node.engine.exchange import File, Watch
-from node.engine.training.algorithms.interface import State
+from node.engine.training.access import is_intermediate
+from node.engine.training.algorithms.interface import Algorithm, State
+from node.engine.training.files import file_digest
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step
@@ -35,14 +38,18 @@ class Model:
 
 
 class Models:
-    """Caches the latest model. All methods may raise `LearnerError` and `OSError`."""
+    """Caches each job's latest model. All methods may raise `LearnerError` and `OSError`."""
 
     def __init__(self, services: Services, on_rejected: Callable[[JobView, str], None]) -> None:
         """`on_rejected` receives the reason when a job's participants have agreed on a model that it cannot have."""
         self._services = services
         self._on_rejected = on_rejected
-        self.latest: Model | None = None
-        """A checked model of the current job. In another job, it would be lent to anyone who names its digest."""
+        self.latest: dict[Digest, Model] = {}
+        """A checked model, by job. In another job, it would be lent to anyone who names its digest."""
+
+    def keep_only(self, jobs: Container[Digest]) -> None:
+        """Free the models of all other jobs."""
+        self.latest = {job: model for job, model in self.latest.items() if job in jobs}
 
     async def base(self, step: Step, previous: RunningRound | None) -> tuple[Model, Layout]:
         """The model that the step's round starts from, and the layout of its updates.
@@ -50,12 +57,16 @@ class Models:
         If the `previous` round is still running here, wait for its model as long as it makes progress.
         """
         job, record = step.job, step.record
-        if self.latest is None or self.latest.digest != record.base:
+        if not self._has(job.id, record.base):
             await self._wait_for_model(job, record.training_round - 1, previous, step.watch)
-        if (model := self.latest) is None or model.digest != record.base:
-            model = self.latest = None
-            model = self.latest = await self.load(job, record.training_round - 1, record.base, step.watch)
+        if not self._has(job.id, record.base):
+            self.latest.pop(job.id, None)
+            self.latest[job.id] = await self.load(job, record.training_round - 1, record.base, step.watch)
+        model = self.latest[job.id]
         return model, self._services.algorithm(job).layout(model.state)
+
+    def _has(self, job: Digest, digest: Digest) -> bool:
+        return job in self.latest and self.latest[job].digest == digest
 
     async def previous_base(self, step: Step) -> Path | None:
         """The file of the model that the previous round started from, if the algorithm needs it."""
@@ -89,6 +100,8 @@ class Models:
     async def load(self, job: JobView, training_round: int, digest: Digest, watch: Watch) -> Model:
         """Read and check a closed round's model, fetching it from peers if necessary."""
         store, algorithm = self._services.store, self._services.algorithm(job)
+        if is_intermediate(job, training_round):
+            return await asyncio.to_thread(self._own_state, algorithm, training_round, digest)
         file = stored = await asyncio.to_thread(store.model, job.id, training_round, digest)
         if file is None:
             piece = File(ModelRequest(job.id, training_round, digest), digest, algorithm.state_bytes_max)
@@ -97,7 +110,7 @@ class Models:
         first = round_record(view(self._services.state, CONTRACT), job.id, 0)
         assert first is not None, "the ledger keeps every round"
         try:
-            model = await asyncio.to_thread(self._open, job, first, digest, file)
+            model = await asyncio.to_thread(self._open, algorithm, first, digest, file)
         except (LearnerError, RuleError) as error:
             why = (
                 f"Rejected the model that the participants agreed on in round {training_round}: "
@@ -109,9 +122,17 @@ class Models:
             await asyncio.to_thread(store.write_model, job.id, training_round, file)
         return model
 
-    def _open(self, job: JobView, first: TrainingRound, digest: Digest, file: bytes) -> Model:
+    def _own_state(self, algorithm: Algorithm, training_round: int, digest: Digest) -> Model:
+        """Whoever chose the state would choose what this member computes from its rows. Blocking."""
+        file = self._services.store.state(algorithm.job.id, training_round)
+        if file is None or file_digest(file) != digest:
+            why = f"This member has no state of its own that matches the ledger's after round {training_round}."
+            raise LearnerError(why)
+        return Model(digest, algorithm.open(file))
+
+    def _open(self, algorithm: Algorithm, first: TrainingRound, digest: Digest, file: bytes) -> Model:
         """Parse and check a model file. `first` is the record of round 0. Blocking."""
-        state = self._services.algorithm(job).open(file)
+        job, state = algorithm.job, algorithm.open(file)
         if hashlib.sha256(state.preprocessing).digest() != job.preparation:
             raise LearnerError("its preprocessing is not the one that the job started with")
         own, agreed = self._services.store.derived(job.id), (job.preparation, first.model)
@@ -119,6 +140,8 @@ class Models:
             raise LearnerError("this member derived another initial model from the same statistics")
         return Model(digest, state)
 
-    def write(self, job: Digest, training_round: int, state: State) -> Model:
+    def write(self, job: JobView, training_round: int, state: State) -> Model:
         """Store a state that this member has computed. Blocking."""
-        return Model(self._services.store.write_model(job, training_round, state.header, state.body), state)
+        store = self._services.store
+        write = store.write_state if job.exact and state.ending is None else store.write_model
+        return Model(write(job.id, training_round, state.header, state.body), state)

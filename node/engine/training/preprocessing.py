@@ -2,13 +2,13 @@
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import PrepareOutcome
 from node.engine.training.files import Derived
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
+from node.engine.training.report import Report
 from node.engine.training.starts import StartFiles
 from node.engine.training.step import Services, Step, root_of
 from node.ml.ports import LearnerError
@@ -18,13 +18,12 @@ class Preprocessor:
     """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
 
     def __init__(
-        self, services: Services, models: Models, starts: StartFiles, on_notes: Callable[[Sequence[str]], None]
+        self, services: Services, models: Models, starts: StartFiles, report: Report
     ) -> None:
-        """`on_notes` receives warnings derived from all members' statistics."""
         self._services = services
         self._models = models
         self._starts = starts
-        self._on_notes = on_notes
+        self._report = report
 
     async def fetch_statistics(self, step: Step, owner: OrgId) -> None:
         """Fetch a candidate's statistics and verify them against its commitment."""
@@ -47,9 +46,10 @@ class Preprocessor:
         start = await self._starts.wait_for(job, step.watch)
         async with self._services.heartbeat("preparing", step):
             initial = await self._services.algorithm(job).initial(blobs, start)
-        self._on_notes(initial.notes)
-        model = self._models.latest = await asyncio.to_thread(self._models.write, job.id, 0, initial.state)
+        self._report.of(job).on_notes(initial.notes)
+        model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)
         preprocessing = Digest(hashlib.sha256(initial.state.preprocessing).digest())
-        derived = Derived(candidates, preprocessing, model.digest)
-        await asyncio.to_thread(self._services.store.write_derived, job.id, derived)
+        if not job.exact:
+            derived = Derived(candidates, preprocessing, model.digest)
+            await asyncio.to_thread(self._services.store.write_derived, job.id, derived)
         return PrepareOutcome(preprocessing, model.digest, initial.length)

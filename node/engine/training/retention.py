@@ -11,9 +11,11 @@ from node.engine.exchange import Watch
 from node.engine.training.files import disk_pause_s
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
+from node.engine.training.short_ids import full_ids, owns_files
 from node.engine.training.step import Services
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
+from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training import training_round as round_record
 from node.ml.ports import LearnerError
 
@@ -77,9 +79,17 @@ class ModelRetention:
                     return
             await asyncio.sleep(disk_pause_s(attempt))
 
+    def ended_queries(self) -> list[JobView]:
+        """The queries that have ended, but still have encrypted files: this member was down at the time."""
+        ids = (id_ for short_id in self._store.jobs_with_inputs() for id_ in full_ids(self._state, short_id))
+        jobs = filter(None, (read_job(view(self._state, CONTRACT), id_) for id_ in ids))
+        return [job for job in jobs if job.study is not None and not job.active]
+
     async def prune(self, job: JobView, training_round: int) -> None:
         """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""
         best = None if job.best is None else job.best.training_round
+        if job.study is not None and not owns_files(self._org, job):
+            return
         try:
             if job.is_left_out(self._org):
                 # It gets no newer models to replace those that it has.

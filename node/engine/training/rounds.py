@@ -6,7 +6,7 @@ Each work item runs in its own task and reports back through the inbox.
 import asyncio
 import re
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from dataclasses import replace
 from itertools import count
 from typing import assert_never
@@ -70,7 +70,7 @@ RoundKey = tuple[Digest, int]
 
 
 class Rounds:
-    """The rounds that are running at this member: the current one, and at most the one before and the one after."""
+    """This member's running rounds: for each job, the current one, and at most the one before and the one after."""
 
     def __init__(
         self,
@@ -86,6 +86,7 @@ class Rounds:
         members: Callable[[], Container[OrgId]],
         submit_call: Callable[[str, bytes], Awaitable[None]],
         notify_scheduler: Callable[[ScheduleInput], None],
+        stay_out: Callable[[JobView, str], None],
         on_work_done: Callable[[], None],
         wake: Callable[[], None],
     ) -> None:
@@ -101,11 +102,12 @@ class Rounds:
         self._members = members
         self._submit_call = submit_call
         self._notify_scheduler = notify_scheduler
+        self._stay_out = stay_out
         self._on_work_done = on_work_done
         self._wake = wake
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
-        self._rejoining: Digest | None = None
-        """The job for which a `present` transaction is due."""
+        self._rejoining: set[Digest] = set()
+        """The jobs for which a `present` transaction is due."""
 
     @property
     def has_input(self) -> bool:
@@ -122,12 +124,12 @@ class Rounds:
                     self._update_round(key, running.view)
             if running.machine.wake_at is not None and running.machine.wake_at <= now_ms:
                 self._step(key, Tick())
-        if self._rejoining is not None:
-            self._submit_present(self._rejoining)
+        for job_id in sorted(self._rejoining):
+            self._submit_present(job_id)
 
     def rejoin(self, job_id: Digest) -> None:
         """Submit `present` as soon as that cannot make the round wait for an input that this member will not send."""
-        self._rejoining = job_id
+        self._rejoining.add(job_id)
 
     def why_sitting_out(self, job: JobView) -> str:
         """Why this member contributes nothing to the job's open round; empty if it can contribute."""
@@ -137,17 +139,17 @@ class Rounds:
     def on_heard(self, peer: OrgId, heard: TrainingProgress) -> None:
         """Record a peer's progress report."""
         key = (heard.job, heard.training_round)
-        if key in self._running:
-            self._report.progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
+        if (running := self._running.get(key)) is not None and running.view is not None:
+            self._report.of(running.view.job).progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
             self._put(key, PeerProgressed(peer))
 
-    def stop_training(self, job_id: Digest, why: str) -> None:
+    def stop_training(self, job: JobView, why: str) -> None:
         """Cancel a job's local training, and report it as failed."""
         for key, running in self._running.items():
             for work, task in running.tasks.items():
-                if key[0] == job_id and isinstance(work, Train) and not task.done():
+                if key[0] == job.id and isinstance(work, Train) and not task.done():
                     task.cancel()
-                    self._fail_work(key, work, why)
+                    self._fail_work(job, key, work, why)
 
     def close_all(self) -> None:
         """Cancel all work, and drop the waiting inputs."""
@@ -155,11 +157,13 @@ class Rounds:
             self._close(key)
         self._inbox.clear()
 
-    def follow_ledger(self, jobs: Mapping[Digest, JobView], current_id: Digest | None) -> None:
-        """Start the current training round, give each running one its record on the ledger, and close finished ones."""
-        current = None if current_id is None else jobs.get(current_id)
+    def follow_ledger(self, jobs: Mapping[Digest, JobView], scheduled: Collection[Digest]) -> None:
+        """Start the scheduled jobs' rounds, give each running one its record on the ledger, and close finished ones."""
         wanted: dict[RoundKey, LedgerView] = {}
-        if current is not None and current.current is not None:
+        worked_on = [jobs[id_] for id_ in scheduled if id_ in jobs]
+        for current in worked_on:
+            if current.current is None:
+                continue
             with self._tasks.isolate_errors(current.id):
                 wanted[current.id, current.training_round] = self._view_of(current, current.current)
                 if (expected := self._expected(current)) is not None:
@@ -167,7 +171,7 @@ class Rounds:
         for id_, number in self._running:
             # Keep the previous round running: slower members are still fetching its sums.
             job_view = jobs.get(id_)
-            if (id_, number) in wanted or job_view is None or not self._is_round_needed(job_view, number, current_id):
+            if (id_, number) in wanted or job_view is None or not self._is_round_needed(job_view, number, worked_on):
                 continue
             record = training_round(view(self._services.state, CONTRACT), id_, number)
             if record is not None:
@@ -181,7 +185,7 @@ class Rounds:
     def _update_round(self, key: RoundKey, ledger_view: LedgerView) -> None:
         """Pass a ledger view to a round's state machine, creating the machine if necessary."""
         if key not in self._running:
-            self._report.progress.clear()
+            self._report.of(ledger_view.job).progress.clear()
             self._running[key] = RunningRound(
                 AveragingRound(self._services.org),
                 RoundData(self._services.store, *key, ledger_view.job.leaf_values),
@@ -212,7 +216,7 @@ class Rounds:
                     return
                 running.has_rejoined = True
                 self._tasks.spawn(job_id, self._submit_call, "present", encode(Present(job_id)))
-        self._rejoining = None
+        self._rejoining.discard(job_id)
 
     def _view_of(self, job_view: JobView, record: TrainingRound) -> LedgerView:
         members, counted = self._members(), {*record.cohort, *job_view.waiting_for}
@@ -229,13 +233,16 @@ class Rounds:
         job = replace(current, training_round=expected.training_round, model=running.model, current=expected)
         return LedgerView(job, expected, closing=current.current)
 
-    def _is_round_needed(self, job_view: JobView, number: int, current_id: Digest | None) -> bool:
+    def _is_round_needed(self, job_view: JobView, number: int, worked_on: list[JobView]) -> bool:
         if job_view.id in self._abandoned:
             return False
         if job_view.active:
-            return job_view.id == current_id and job_view.training_round - 1 <= number <= job_view.training_round
+            is_recent = job_view.training_round - 1 <= number <= job_view.training_round
+            return is_recent and any(other.id == job_view.id for other in worked_on)
+        if job_view.exact or any(other.study is None for other in worked_on):
+            return False
         # A failed job's round stays open on the ledger, but accepts no more transactions.
-        return number == job_view.training_round and job_view.state is JobState.DONE and current_id is None
+        return number == job_view.training_round and job_view.state is JobState.DONE
 
     def _close(self, key: RoundKey) -> None:
         running = self._running.pop(key)
@@ -269,14 +276,14 @@ class Rounds:
             case Submit(method, payload):
                 self._tasks.spawn(key[0], self._submit_call, method, encode(payload, TRAINING.methods[method].payload))
             case Announce(number, detail):
-                self._announce(ledger_view.round, TrainingProgress(key[0], number, detail[:DETAIL_CHARACTERS_MAX]))
+                self._announce(ledger_view, TrainingProgress(key[0], number, detail[:DETAIL_CHARACTERS_MAX]))
             case _:
                 assert_never(effect)
 
-    def _announce(self, record: TrainingRound, progress: TrainingProgress) -> None:
-        self._report.progress[self._services.org] = progress.detail
+    def _announce(self, ledger_view: LedgerView, progress: TrainingProgress) -> None:
+        self._report.of(ledger_view.job).progress[self._services.org] = progress.detail
         message = encode(progress, PeerMessage)
-        for org in record.cohort:
+        for org in ledger_view.round.cohort:
             if org != self._services.org:
                 self._transport.send(org, message)
 
@@ -296,27 +303,27 @@ class Rounds:
 
     async def _run_work(self, key: RoundKey, step: Step) -> None:
         """Run a work item, and report its result or failure to the state machine."""
-        previous = self._running.get((key[0], key[1] - 1))
+        previous, report = self._running.get((key[0], key[1] - 1)), self._report.of(step.job)
         for attempt in count(1):
             try:
                 outcome = await self._dispatcher.perform(step, previous)
                 break
             except (LearnerError, RuleError) as error:
-                self._fail_work(key, step.work, str(error))
+                self._fail_work(step.job, key, step.work, str(error))
                 return
             except OSError as error:
                 if attempt == DISK_ATTEMPTS:
-                    self._fail_work(key, step.work, f"disk error: {error}")
+                    self._fail_work(step.job, key, step.work, f"disk error: {error}")
                     if isinstance(step.work, Train | Prepare):
                         return
                     # Keep retrying: the round may depend on this member, and nothing else would restart this work.
                 await asyncio.sleep(disk_pause_s(attempt))
         if isinstance(step.work, Train) or attempt > DISK_ATTEMPTS:
-            self._report.error = ""
+            report.error = ""
         if isinstance(step.work, Train):
             self._notify_scheduler(JobSucceeded(key[0]))
         if isinstance(outcome, Corrupt):
-            self._report.on_data_error(f"round {key[1]}: {outcome.reason}")
+            report.on_data_error(f"round {key[1]}: {outcome.reason}")
         if isinstance(step.work, MakeModel | Prepare):
             step.running.applied.set()
         if isinstance(step.work, MakeModel) and isinstance(outcome, bytes):
@@ -325,7 +332,11 @@ class Rounds:
         self._put(key, WorkDone(step.work, outcome))
         self._on_work_done()
 
-    def _fail_work(self, key: RoundKey, work: Work, reason: str) -> None:
+    def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str) -> None:
+        if job.study is not None:
+            # The analyst is waiting, and can ask again.
+            self._stay_out(job, reason)
+            return
         self._report.error = reason
         name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()
         self._services.log(f"round {key[1]}, {name} failed: {reason}")

@@ -4,6 +4,8 @@ A proposer can make two of its own jobs share those digits with about 2^32 hashe
 such a twin, and only a job that it has approved may change files.
 """
 
+from collections.abc import Iterator
+
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import view
@@ -14,8 +16,13 @@ SHORT_ID_DIGITS = 16
 
 def twin_of(state: StateReader, job: Digest) -> str | None:
     """The id of another job on the ledger that begins with the same digits, in hex; None if there is none."""
-    entries = view(state, CONTRACT).scan(f"job/{job.hex()[:SHORT_ID_DIGITS]}")
-    return next((id_ for key, _ in entries if (id_ := key.removeprefix("job/")) != job.hex()), None)
+    return next((id_.hex() for id_ in full_ids(state, job.hex()[:SHORT_ID_DIGITS]) if id_ != job), None)
+
+
+def full_ids(state: StateReader, short_id: str) -> Iterator[Digest]:
+    """The ids of the jobs that begin with these digits."""
+    for key, _ in view(state, CONTRACT).scan(f"job/{short_id}"):
+        yield Digest(bytes.fromhex(key.removeprefix("job/")))
 
 
 def owns_files(org: OrgId, job: JobView) -> bool:

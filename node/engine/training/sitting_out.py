@@ -64,7 +64,7 @@ class InputChecker:
     async def _violation(self, step: Step, previous: RunningRound | None, own: OwnUpdate) -> str:
         """How the update violates `norm_max`, which may have changed since it was stored; empty if it complies."""
         job, update, norm_max = step.job, own.encoded.update, self._services.egress.norm_max
-        if norm_max is None:
+        if norm_max is None or job.study is not None:
             return ""
         base, layout = await self._models.base(step, previous)
         unmasker = await self._secure.own_unmasker(step, update.seed) if job.aggregation.secure else None

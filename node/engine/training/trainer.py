@@ -65,8 +65,7 @@ class Trainer:
         algorithm = self._services.algorithm(step.job)
         if statistics is None:
             site = self._site(step)
-            _, summary = await site.load(algorithm.statistics)
-            statistics = SaltedStatistics(site.seed, summary.blob)
+            statistics = SaltedStatistics(site.seed, await algorithm.summarize(site))
             await asyncio.to_thread(self._services.store.write_statistics, step.job.id, statistics)
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
@@ -82,17 +81,17 @@ class Trainer:
         if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
         contribution = await algorithm.contribute(base.state, step.record, site)
-        own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed)
+        weight = algorithm.weight(self._services.org)
+        own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
         # With `max_update`, the algorithm names the tensors.
         if own.encoded.clipped and not step.job.aggregation.max_update_billionths:
             site.warn([_clipping_note(own)])
         return own
 
-    def _store_update(self, step: Step, layout: Layout, contribution: Contribution, seed: bytes) -> OwnUpdate:
+    def _store_update(self, step: Step, layout: Layout, contribution: Contribution, seed: bytes, weight: int) -> OwnUpdate:
         """Mask, encode and store the update. Blocking."""
         record = step.record
         masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None
-        weight = self._services.algorithm(step.job).weight(self._services.org)
         own = OwnUpdate(record.base, record.exponent, pack_update(layout, contribution, seed, masker, weight))
         self._services.store.write_update(step.job.id, record.training_round, own)
         return own
@@ -108,7 +107,7 @@ class Trainer:
 
     def _site(self, step: Step) -> LocalSite:
         seed = self._services.entropy.bytes(SEED_BYTES)
-        return LocalSite(self._services, self._rows, self._loader, self._report, step, seed)
+        return LocalSite(self._services, self._rows, self._loader, self._report.of(step.job), step, seed)
 
     def _prefetch_leaves(self, step: Step) -> None:
         """Request this member's ranges early, assuming that everyone commits, so that peers can send them at once."""

@@ -1,6 +1,6 @@
 """The registry of algorithms. A recipe selects one with its `algorithm` key. Start with `interface`."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.engine.training.algorithms.fedavg import FedAvg
@@ -9,9 +9,10 @@ from node.learning.spec.job import FEDAVG, JobSpec
 from node.ledger.contracts.training import JobView
 from node.ml.ports import Learner, LearnerError
 
-Registry = Mapping[str, type[Algorithm]]
+Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 
 ALGORITHMS: Final[dict[str, type[Algorithm]]] = {FEDAVG: FedAvg}
+"""The algorithms of training jobs. The daemon adds `statistics`, which needs its studies."""
 
 
 def algorithm_of(job: JobView, learner: Learner, registry: Registry = ALGORITHMS) -> Algorithm:

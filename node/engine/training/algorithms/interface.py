@@ -17,7 +17,7 @@ from node.base.types import OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts.training import JobView, TrainingRound
+from node.ledger.contracts.training import Ending, JobView, TrainingRound
 from node.ml.metrics import Evaluation
 from node.ml.ports import Learner, LearnerError, Statistics
 from node.ml.selection import published_steps
@@ -25,6 +25,14 @@ from node.ml.selection import published_steps
 T = TypeVar("T")
 
 STATE_OVERHEAD_BYTES_MAX = 4 << 20
+
+
+class VetoError(LearnerError):
+    """Raised by `contribute` in an exact job: this member commits nothing and leaves. The ledger records the rule."""
+
+    def __init__(self, rule: str) -> None:
+        super().__init__(f"This member vetoes the round: {rule}.")
+        self.rule = rule
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +43,8 @@ class State:
     header: bytes = b""
     preprocessing: bytes = b""
     """What round 0 fixed for the whole job. The ledger records its SHA-256, so `open` and `advance` must keep it."""
+    ending: Ending | None = None
+    """Set in the last state of an exact job."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +144,14 @@ class Algorithm(ABC):
         terms = self.job.aggregation
         if terms.bits == 8 or terms.is_robust or terms.momentum_millionths:
             raise LearnerError("This algorithm needs exact sums: propose it without 8 bits, a robust rule or momentum.")
+
+    def why_not(self) -> str | None:
+        """Why this member must leave a running query now. It is asked after every block."""
+        return None
+
+    async def summarize(self, site: Site) -> bytes:
+        """This member's input to round 0, which `initial` gets."""
+        return (await site.load(self.statistics))[1].blob
 
     def layout(self, state: State) -> Layout:
         """The format of the contributions. The ledger's `job.length` comes from a quorum, so check it here."""
