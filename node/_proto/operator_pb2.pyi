@@ -107,18 +107,20 @@ class Approval(_message.Message):
     def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StudyApproval(_message.Message):
-    __slots__ = ("study", "data", "data_set", "basis", "drop")
+    __slots__ = ("study", "data", "data_set", "basis", "choices", "read_as")
     STUDY_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     DATA_SET_FIELD_NUMBER: _ClassVar[int]
     BASIS_FIELD_NUMBER: _ClassVar[int]
-    DROP_FIELD_NUMBER: _ClassVar[int]
+    CHOICES_FIELD_NUMBER: _ClassVar[int]
+    READ_AS_FIELD_NUMBER: _ClassVar[int]
     study: bytes
     data: str
     data_set: str
     basis: bytes
-    drop: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, study: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., drop: _Optional[_Iterable[str]] = ...) -> None: ...
+    choices: str
+    read_as: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, study: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., choices: _Optional[str] = ..., read_as: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FetchCall(_message.Message):
     __slots__ = ("data", "basis", "version")

@@ -4,7 +4,7 @@ from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.server import OperatorBackend, OperatorServer
 from node.operator.socket import whose
-from node.operator.types import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome
+from node.operator.types import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 __all__ = [
     "LISTED_MAX",
@@ -17,5 +17,6 @@ __all__ = [
     "OperatorRefusal",
     "OperatorServer",
     "Outcome",
+    "StudyOptions",
     "whose",
 ]

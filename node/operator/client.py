@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, cast
@@ -132,21 +132,39 @@ class OperatorClient:
         return _from_wire(await self._call(call))
 
     async def review_study(
-        self, study: bytes, data: str = "", *, data_set: str = "", basis: bytes = b"", drop: Sequence[str] = ()
+        self,
+        study: bytes,
+        data: str = "",
+        *,
+        data_set: str = "",
+        basis: bytes = b"",
+        choices: Mapping[str, Any] | None = None,
+        read_as: Sequence[str] = (),
     ) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve_study`."""
-        approval = operator_pb2.StudyApproval(study=study, data=data, data_set=data_set, basis=basis, drop=drop)
+        approval = operator_pb2.StudyApproval(
+            study=study, data=data, data_set=data_set, basis=basis, choices=json.dumps(choices or {}), read_as=read_as
+        )
         return await self._json(self._stub.ReviewStudy(approval, timeout=APPROVE_TIMEOUT_S))
 
     async def approve_study(
-        self, study: bytes, data: str = "", *, data_set: str = "", basis: bytes = b"", drop: Sequence[str] = ()
+        self,
+        study: bytes,
+        data: str = "",
+        *,
+        data_set: str = "",
+        basis: bytes = b"",
+        choices: Mapping[str, Any] | None = None,
+        read_as: Sequence[str] = (),
     ) -> Outcome:
         """Approve a study with `data` or `data_set`, as in `approve`.
 
-        Rows with a missing value in a column of `drop` are excluded from the whole study. Without any data, an
-        amendment reuses the data and the drops of the study that it amends.
+        `choices` has the fields of `node.analytics.data.choices.Choices`, and `read_as` the values of `--read-as`.
+        Without any data, an amendment reuses the data of the study that it amends, and adds to its choices.
         """
-        approval = operator_pb2.StudyApproval(study=study, data=data, data_set=data_set, basis=basis, drop=drop)
+        approval = operator_pb2.StudyApproval(
+            study=study, data=data, data_set=data_set, basis=basis, choices=json.dumps(choices or {}), read_as=read_as
+        )
         return _from_wire(await self._call(self._stub.ApproveStudy(approval, timeout=APPROVE_TIMEOUT_S)))
 
     async def approve_query(self, query: bytes) -> Outcome:

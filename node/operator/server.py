@@ -13,15 +13,41 @@ from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
 from node.operator.shapes import Arrival, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
-from node.operator.types import BlockOutcome, OperatorRefusal, Outcome
+from node.operator.study_shapes import QueryResult, StudyReview
+from node.operator.types import BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 SHUTDOWN_GRACE_S = 0.5
 CALLS_MAX = 256
 """Maximum number of transactions in one `SubmitMany`."""
 
 
+class StudyBackend(Protocol):
+    """The part of `OperatorBackend` for studies."""
+
+    async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
+        """Check data against a study's plan."""
+        ...
+
+    async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
+        """Check data against a study's plan, approve the study with it, and wait for the block."""
+        ...
+
+    async def approve_query(self, query: bytes) -> Outcome:
+        """Check a query, approve it, and wait for the block."""
+        ...
+
+    async def result(self, query: bytes) -> QueryResult:
+        """The final state of a query."""
+        ...
+
+
 class OperatorBackend(Protocol):
     """What the server needs from the daemon. `OperatorClient` describes the calls; refusals raise `OperatorRefusal`."""
+
+    @property
+    def studies(self) -> StudyBackend:
+        """The calls for studies and queries."""
+        ...
 
     def status(self) -> Status:
         """What `lepton status --json` prints."""
@@ -186,6 +212,22 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
             )
             return _to_wire(outcome)
 
+    async def ReviewStudy(self, request: operator_pb2.StudyApproval, context: Any) -> operator_pb2.Json:
+        async with _refusals(context):
+            return _json(await self._backend.studies.review(request.study, _study_options(request)))
+
+    async def ApproveStudy(self, request: operator_pb2.StudyApproval, context: Any) -> operator_pb2.Outcome:
+        async with _refusals(context):
+            return _to_wire(await self._backend.studies.approve(request.study, _study_options(request)))
+
+    async def ApproveQuery(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Outcome:
+        async with _refusals(context):
+            return _to_wire(await self._backend.studies.approve_query(request.job))
+
+    async def QueryResult(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:
+        async with _refusals(context):
+            return _json(await self._backend.studies.result(request.job))
+
     async def Recover(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.recover())
@@ -248,6 +290,11 @@ def _arguments(text: str) -> dict[str, Any]:
         return read_object((text or "{}").encode())
     except ValueError as error:
         raise OperatorRefusal(f"the arguments of a query must be a JSON object ({{}} for none): {error}") from error
+
+
+def _study_options(request: operator_pb2.StudyApproval) -> StudyOptions:
+    choices = _arguments(request.choices)
+    return StudyOptions(request.data, request.data_set, request.basis, choices, tuple(request.read_as))
 
 
 def _to_wire(outcome: Outcome) -> operator_pb2.Outcome:

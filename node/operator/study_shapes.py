@@ -24,6 +24,7 @@ class StudySummary(TypedDict):
     name: str
     purpose: str
     state: str
+    """proposed, active, expired, refused, withdrawn or superseded."""
     reason: str
     """Why it was refused or has ended."""
     proposer: str
@@ -32,7 +33,7 @@ class StudySummary(TypedDict):
     """The data owners that it names."""
     analysts: list[str]
     sites: dict[str, StudySite]
-    """The owners that have approved it, and have not withdrawn."""
+    """The owners that have approved it."""
     awaited: list[str]
     """The owners that have not decided yet."""
     kinds: list[str]
@@ -40,7 +41,7 @@ class StudySummary(TypedDict):
     quota: int
     used: int
     """The number of queries that count against the quota."""
-    expires_ms: int | None
+    expires_ms: int
     amends: str | None
     superseded_by: str | None
 
@@ -57,6 +58,10 @@ class QuerySummary(TypedDict):
     state: QueryState
     reason: str
     """Why it was refused or has failed."""
+    rule: str | None
+    """The disclosure rule by which a site left the query after the veto rounds."""
+    advice: str
+    """What to change after such a veto."""
     awaited: list[str]
     """The members whose approval, or whose part in the current round, it waits for."""
     participants: list[str]
@@ -85,15 +90,15 @@ class StudyReview(TypedDict):
 
     data: str
     """The file, or the data set as `owner/name`."""
-    drop: list[str]
-    """The columns whose incomplete rows would be dropped from the whole study."""
+    choices: dict[str, Any]
+    """The fields of a `node.analytics.data.choices.Choices`, including those that an amendment reuses."""
     rows: int
     incomplete: list[str]
     notes: list[str]
     problems: list[str]
     """What prevents the approval."""
-    findings: dict[str, Any]
-    """The checks in detail, from which `lepton study amend` proposes a fix."""
+    vetoes: dict[str, str]
+    """The rule by which this site would veto a cohort, by cohort."""
 
 
 class QueryResult(TypedDict):

@@ -1,6 +1,8 @@
 """The results of the operator's calls."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
 
 LISTED_MAX = 200
 """Maximum number of entries in a ledger listing, newest first. A single member can create thousands."""
@@ -38,6 +40,17 @@ class BlockOutcome:
     height: int
     accepted: tuple[bytes, ...]
     refused: int
+
+
+@dataclass(frozen=True, slots=True)
+class StudyOptions:
+    """The data with which a study is approved. See `OperatorClient.approve_study`."""
+
+    data: str = ""
+    data_set: str = ""
+    basis: bytes = b""
+    choices: Mapping[str, Any] = field(default_factory=dict)
+    read_as: tuple[str, ...] = ()
 
 
 class OperatorRefusal(Exception):

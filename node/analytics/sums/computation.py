@@ -107,6 +107,10 @@ class Computation:
         """How the query ended, or None if it needs another sum."""
         return None if isinstance(state, Transcript) else state
 
+    def is_veto_round(self, state: State) -> bool:
+        """Whether the next sum has only vetoes, and so reveals nothing of the cohort's rows."""
+        return isinstance(self._pending(state), _Vetoes)
+
     def contribute(
         self, state: State, frame: Frame | None, secret: bytes | None, *, veto: Rule | None = None
     ) -> NDArray[np.int32]:

@@ -5,6 +5,7 @@ Only this module names the concrete classes. The transport is passed in.
 
 import asyncio
 import time
+from collections import ChainMap
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -13,8 +14,10 @@ from typing import Protocol
 
 import structlog
 
+from node.analytics.spec.recipe import STATISTICS
 from node.app.common.versions import installed_cel_version
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
+from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
@@ -24,12 +27,17 @@ from node.app.daemon.lent_traffic import LentTraffic
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.status import Linked, StatusReader
+from node.app.daemon.studies.agent import QueryAgent
+from node.app.daemon.studies.approval import StudyApprovals
+from node.app.daemon.studies.calls import StudyCalls
+from node.app.daemon.studies.data import StudyData
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
+from node.app.folder.study_records import StudyRecords
 from node.app.folder.vaults import vault_of, write_private
 from node.app.jobs.partitions import proposed_participants
 from node.app.tasks.allowlist import learner_of
@@ -62,6 +70,8 @@ from node.engine.supervisor import Supervisor
 from node.engine.sync import SnapshotSync, Terms
 from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
 from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.training.algorithms import ALGORITHMS
+from node.engine.training.algorithms.statistics import Statistics
 from node.engine.transfer import TransferDependencies, TransferEngine
 from node.learning.worker.device_check import DeviceCheck
 from node.learning.worker.learner import ProcessLearner
@@ -125,6 +135,7 @@ class MemberNode:
     fetcher: Fetcher
     backend: Backend
     training: TrainingEngine
+    studies: StudyCalls
     transport: RunningTransport
     store: SqliteStore
     submitter: Submitter
@@ -332,6 +343,10 @@ class MemberNode:
         rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
+        records, memory_mb = StudyRecords(self._folder.approvals, sealer), self._settings.learning.memory_mb
+        study_data = StudyData(self.org, self.store.state, clock, rows, records, egress, memory_mb)
+        self._stack.push_async_callback(study_data.close)
+        statistics = partial(Statistics, self.org, self.store.state, study_data)
         self.training = TrainingEngine(
             org=self.org,
             learner=learner,
@@ -352,7 +367,9 @@ class MemberNode:
             behind=self._is_behind,
             egress=egress,
             models_kept=self._settings.models.keep,
+            algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
         )
+        self._assemble_studies(entropy, rows, records, study_data)
         self.renewal = Renewal(
             self.org,
             self._folder.root,
@@ -376,6 +393,22 @@ class MemberNode:
         )
         self._assemble_backend(clock, members, approvals, learner)
 
+    def _assemble_studies(
+        self, entropy: SystemEntropy, rows: ApprovedRows, records: StudyRecords, data: StudyData
+    ) -> None:
+        org, folder, state = self.org, self._folder, self.store.state
+        chooser = DataChooser(org, folder, state, self._vault)
+        self.studies = StudyCalls(
+            org,
+            state,
+            self._clock,
+            StudyApprovals(org, folder, state, chooser=chooser, rows=rows, records=records, data=data, entropy=entropy),
+            data,
+            QueryAgent(org, state, self._clock, data, self.training.job_keys, self.submitter.tell),
+            self.training.results,
+            lambda contract, method, payload: self.backend.submit(contract, method, payload, SUBMIT_WAIT_S),
+        )
+
     def _assemble_backend(
         self, clock: Clock, members: LedgerMembers, approvals: Approvals, learner: ProcessLearner
     ) -> None:
@@ -388,6 +421,7 @@ class MemberNode:
             self.sync,
             self.transfers,
             self.training,
+            self.studies.agent,
             job_files,
             Tracker(
                 self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results.metrics
@@ -417,6 +451,7 @@ class MemberNode:
             store=self.store,
             submitter=self.submitter,
             approvals=approvals,
+            studies=self.studies,
             job_files=job_files,
             training=self.training,
             transfers=self.transfers,

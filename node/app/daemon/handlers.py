@@ -11,10 +11,11 @@ import structlog
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
-from node.app.daemon.queries import read
+from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.status import StatusReader
+from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transaction_log import subject
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
@@ -66,6 +67,7 @@ class Backend:
         store: Store,
         submitter: Submitter,
         approvals: Approvals,
+        studies: StudyCalls,
         job_files: JobFiles,
         training: TrainingEngine,
         transfers: TransferEngine,
@@ -79,6 +81,8 @@ class Backend:
         self._store = store
         self._submitter = submitter
         self._approvals = approvals
+        self.studies = studies
+        self._queries = {**QUERIES, **studies.topics()}
         self._job_files = job_files
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
@@ -168,7 +172,7 @@ class Backend:
 
     def read(self, topic: str, arguments: dict[str, Any]) -> Any:
         """Read a topic from the ledger. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
-        return read(topic, self._store.state, arguments)
+        return read(topic, self._store.state, arguments, self._queries)
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         """Sign and send a transaction; with `wait_s`, wait for its block. Raises `OperatorRefusal`."""
@@ -315,6 +319,8 @@ class Backend:
         job = read_job(training, Digest(job_id)) if len(job_id) == 32 else None
         if job is None:
             raise OperatorRefusal(f"there is no job {job_id.hex()}; to list them: lepton job list")
+        if job.study is not None:
+            raise OperatorRefusal(f"{job_id.hex()[:8]} is a query, not a training job; run: lepton study show")
         return job
 
     def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:

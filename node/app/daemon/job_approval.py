@@ -1,24 +1,22 @@
 """Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
-import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.queries.privacy import charge_summary
-from node.app.daemon.transfers import grants_for_data
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
+from node.app.folder.approved_data import ApprovedRows, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
-from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, StateReader
-from node.base.types import Digest, OrgId, data_owner
-from node.edge.vault import Vault, VaultError, Version
+from node.base.types import OrgId
+from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
@@ -26,21 +24,14 @@ from node.engine.training.sitting_out import pause_notes
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import delta_warnings
-from node.ledger.contracts import sharing
-from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Approve, JobState, JobView, Used, why_not_used
+from node.ledger.contracts.training import Approve, JobState, JobView
 from node.ledger.contracts.training.early_start import NOT_APPROVED
-from node.ledger.messages import refusal_message
-from node.ledger.system import head
 from node.ml.ports import DeviceError, Learner, LearnerError, Statistics
 from node.ml.selection import direction_problem
 from node.operator import OperatorRefusal
 
 DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
 EARLIER_OUTPUTS_NOTE = "deleted the files that the program wrote during an earlier attempt to approve this job"
-_TRAINS = (Operation.TRAIN, None)
-"""An authorization has no operation, and permits all of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +64,7 @@ class Approvals:
         self._state = state
         self._learner = learner
         self._rows = rows
-        self._vault = vault
+        self._chooser = DataChooser(org, folder, state, vault)
         self._entropy = entropy
         self._egress = egress
         self._programs = Programs(folder)
@@ -95,7 +86,7 @@ class Approvals:
         """Prepare an approval that trains on a file or folder in the member's folder."""
         self._require_not_approved(job)
         self._require_acceptable(job)
-        path = self._resolve_in_folder(data)
+        path = self._chooser.file(data)
         await self._require_no_bypass(path, ())
         statistics = await self._statistics(job, path, data, accept_range)
         try:
@@ -125,20 +116,9 @@ class Approvals:
         self._require_not_approved(job)
         self._require_acceptable(job)
         charge = charge_summary(self._state, job, data, self._org)
-        registered = {
-            entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
-        }
-        own = data_owner(data) == self._org
-        if not registered and not own:
-            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        version = await asyncio.to_thread(self._latest_local_version, data, registered)
-        requested = Digest(basis) if basis else None
-        used: tuple[Used, ...] = ()
-        if registered:
-            grant = None if own else self._find_grant(data, version, requested, job.terms.purpose)
-            used = (Used(data, registered[version.root], grant),)
-        is_opaque = JobSpec.lenient(job.terms.recipe).loads_data
-        selection = SelectedDataSet(data, version.number, version.root, is_opaque=is_opaque)
+        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
+        selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data)
+        assert selection.root is not None
         try:
             path = await self._rows.choose(job.id, selection)
             await self._require_no_bypass(path, (data,))
@@ -149,7 +129,7 @@ class Approvals:
         finally:
             # Others may approve late or never, so don't keep the data decrypted until the job starts.
             await self._rows.release(job.id)
-        return PreparedApproval(Approve(job.id, version.root, statistics.rows, used), self._notes(statistics, charge))
+        return PreparedApproval(Approve(job.id, selection.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes and why the job is paused or, before an approval, what speaks against it."""
@@ -214,50 +194,6 @@ class Approvals:
             raise OperatorRefusal(f"cannot empty {outputs.path}: {error.strerror}") from error
         await asyncio.to_thread(job_logs(self._folder).append, job.id.hex(), [EARLIER_OUTPUTS_NOTE])
         return (EARLIER_OUTPUTS_NOTE,)
-
-    def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
-        """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
-        try:
-            records, name = self._vault().records_of(data)
-            stored = [version for version in records.versions(name) if not registered or version.root in registered]
-        except VaultError as error:
-            raise OperatorRefusal(str(error)) from error
-        if not stored:
-            command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
-            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
-        return max(stored, key=lambda version: registered.get(version.root, version.number))
-
-    def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
-        """Find the grant that lets this member train on another member's data set for this purpose."""
-        received = () if version.received is None else (version.received.basis,)
-        granted = (basis.id for basis in grants_for_data(self._state, self._org, data) if basis.operation in _TRAINS)
-        candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
-        reasons = [self._denial_reason(Used(data, 1, basis), purpose) for basis in candidates]
-        for basis, reason in zip(candidates, reasons, strict=True):
-            if reason is None:
-                return basis
-        reason = reasons[0] if reasons else "This member has no grant for it."
-        raise OperatorRefusal(
-            f"{reason} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
-        )
-
-    def _denial_reason(self, used: Used, purpose: str) -> str | None:
-        refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
-        return None if refusal is None else refusal_message("training", *refusal)
-
-    def _resolve_in_folder(self, data: str) -> Path:
-        root = self._folder.root.resolve()
-        if is_output(root, data):
-            raise OperatorRefusal(OUTPUT_AS_DATA.format(data))
-        if (folder := folder_in(root, data)) is not None:
-            return folder
-        path = (root / data).resolve()
-        if not path.is_relative_to(root):
-            raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
-        if not path.is_file():
-            raise OperatorRefusal(f"there is no file {data} in the member's folder")
-        # A link keeps its own name, as in training.
-        return root / data
 
     def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
         device = [f"this job trains on {statistics.device}"] if statistics.device else []

@@ -100,14 +100,18 @@ class ApprovedRows:
         await self.require_no_bypass(path, [] if own is None else [dataset.data for dataset in own.used])
         return path
 
-    async def require_no_bypass(self, path: Path, declared: Sequence[str]) -> None:
+    async def study_path(self, study: Digest, approved: Digest) -> Path:
+        """The table that this member approved for a study, given its commitment. Raises `LearnerError`, `OSError`."""
+        return await asyncio.to_thread(self._path, study, approved, "study")
+
+    async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
         """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
 
         `declared` are the data sets that the approval names. Raises `OSError`.
         """
         budgeted = set(privacy.budgeted(self._state, self._org))
         if budgeted and budgeted.isdisjoint(declared):
-            await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault()))
+            await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
 
     async def release(self, job: Digest) -> None:
         await asyncio.to_thread(self._release, job)
@@ -139,20 +143,22 @@ class ApprovedRows:
         await asyncio.to_thread(archive_selection, directory, job)
         await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
 
-    def _path(self, job: Digest, approved: Digest | None) -> Path:
+    def _path(self, job: Digest, approved: Digest | None, what: str = "job") -> Path:
         selection = read_selection(self._folder.approvals, job, approved)
         match selection:
+            case None if what == "study":
+                raise LearnerError(f"approvals/{job.hex()}.json is missing: restore it, or amend the study")
             case None:
                 raise LearnerError(
                     "no data is selected for this job: approve the job with a data file or data set. If you have "
                     f"approved it, restore approvals/{job.hex()}.json, or run: lepton job leave {job.hex()[:16]}"
                 )
             case FileCommitment():
-                return self._verified_path(job, selection)
+                return self._verified_path(job, selection, what)
             case SelectedDataSet():
                 return self._decrypted_path(job, selection)
 
-    def _verified_path(self, job: Digest, committed: FileCommitment) -> Path:
+    def _verified_path(self, job: Digest, committed: FileCommitment, what: str) -> Path:
         """The path of a plain file or folder. Raises `LearnerError` if it has changed since the job was approved."""
         path = self._folder.root / committed.path
         if path.is_dir():
@@ -164,7 +170,7 @@ class ApprovedRows:
             raise LearnerError(f"cannot read {path}: {error.strerror}") from error
         signature = (status.st_ino, status.st_size, status.st_mtime_ns)
         if path.is_dir() or self._checked.get(job) != signature:
-            require_unchanged(path, committed)
+            require_unchanged(path, committed, what)
             self._checked[job] = signature
         return path
 
@@ -190,11 +196,11 @@ def decrypted(vault: Vault, chosen: SelectedDataSet) -> Iterator[Path]:
         yield opened.link
 
 
-def require_unchanged(path: Path, committed: FileCommitment) -> None:
+def require_unchanged(path: Path, committed: FileCommitment, what: str = "job") -> None:
     """Raise `LearnerError` unless the file or folder is readable and as it was when the job was approved."""
     try:
         if commit_data(path, committed.path, committed.salt) != committed:
-            raise LearnerError(f"{committed.path} has changed since it was approved for this job: restore it")
+            raise LearnerError(f"{committed.path} has changed since it was approved for this {what}: restore it")
     except OSError as error:
         raise LearnerError(f"cannot read {path}: {error.strerror}") from error
     except DataFolderError as error:

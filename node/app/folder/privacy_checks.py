@@ -42,7 +42,7 @@ def why_inconsistent(job: JobView) -> str | None:
     return problem and f"The job is inconsistent: {problem}. Ask {job.proposer} to propose it again."
 
 
-def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault) -> None:
+def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault, advice: str = "") -> None:
     """Raise `LearnerError` if the file or folder contains a version of one of these data sets. Blocking.
 
     Training on it would bypass their budgets. Raises `OSError`.
@@ -52,7 +52,7 @@ def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault
         sizes = {name: os.path.getsize(file) for name, file in files.items()}
         for version in vault.look()[0]:
             if version.data in budgeted and _contains(files, sizes, version, vault):
-                advice = (
+                advice = advice or (
                     f"to train on it, approve a private job with --dataset {version.data}"
                     if version.kind != IMAGES
                     else "only single files can be charged, so remove the budget to train on it"

@@ -94,7 +94,9 @@ class AllReduce:
         data.fetched[span] = piece.result
         data.lost.discard(span)
 
-    async def make_model(self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None) -> Digest | FinalState:
+    async def make_model(
+        self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None
+    ) -> Digest | FinalState:
         """Advance the base model by the sum, and store the result. Secure jobs need an `unmasker`."""
         data = step.running.data
         data.release_inputs(step.record.candidates)

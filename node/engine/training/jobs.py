@@ -4,13 +4,22 @@ from collections.abc import Iterator
 
 from node.base.ports import StateReader, Writes
 from node.base.types import Digest, OrgId
+from node.core.averaging.round_plan import FAILED_RULE
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
-from node.ledger.contracts.training import CONTRACT, JobView, Late, Leave, Phase, awaited_in, changed_jobs, job, jobs_of, open_queries
-
-SITE_ERROR = "site-error"
-"""The only reason that is published when this member cannot continue a query. The error may quote rows."""
+from node.ledger.contracts.training import (
+    CONTRACT,
+    JobView,
+    Late,
+    Leave,
+    Phase,
+    awaited_in,
+    changed_jobs,
+    job,
+    jobs_of,
+    open_queries,
+)
 
 
 class OwnJobs:
@@ -72,7 +81,7 @@ class OwnJobs:
             record = job_view.current
             report: Late | Leave
             if job_view.study is not None:
-                report = Leave(job_view.id, SITE_ERROR)
+                report = Leave(job_view.id, FAILED_RULE)
             elif record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
                 continue
             else:

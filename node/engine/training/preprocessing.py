@@ -17,9 +17,7 @@ from node.ml.ports import LearnerError
 class Preprocessor:
     """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
 
-    def __init__(
-        self, services: Services, models: Models, starts: StartFiles, report: Report
-    ) -> None:
+    def __init__(self, services: Services, models: Models, starts: StartFiles, report: Report) -> None:
         self._services = services
         self._models = models
         self._starts = starts

@@ -88,7 +88,9 @@ class Trainer:
             site.warn([_clipping_note(own)])
         return own
 
-    def _store_update(self, step: Step, layout: Layout, contribution: Contribution, seed: bytes, weight: int) -> OwnUpdate:
+    def _store_update(
+        self, step: Step, layout: Layout, contribution: Contribution, seed: bytes, weight: int
+    ) -> OwnUpdate:
         """Mask, encode and store the update. Blocking."""
         record = step.record
         masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None

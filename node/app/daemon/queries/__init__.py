@@ -45,11 +45,11 @@ QUERIES: Mapping[str, Query] = {
 }
 
 
-def read(topic: str, state: StateReader, arguments: Mapping[str, Any]) -> Any:
+def read(topic: str, state: StateReader, arguments: Mapping[str, Any], queries: Mapping[str, Query] = QUERIES) -> Any:
     """Read a topic. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
-    query = QUERIES.get(topic)
+    query = queries.get(topic)
     if query is None:
-        raise OperatorRefusal(f"this daemon does not know the topic {topic!r}; it has {', '.join(sorted(QUERIES))}")
+        raise OperatorRefusal(f"this daemon does not know the topic {topic!r}; it has {', '.join(sorted(queries))}")
     try:
         inspect.signature(query).bind(state, **arguments)
     except TypeError as error:

@@ -130,7 +130,12 @@ class Tracker(Capability):
         needs_events = not job_file(self._folder, id_, _TENSORBOARD).exists()
         sender = self._sender if self._sender is not None and self._sender.needs(id_) else None
         job_view = job(view(self._state, CONTRACT), id_) if needs_events or sender else None
-        if job_view is None or not job_view.weights or not owns_files(self._org, job_view):
+        if (
+            job_view is None
+            or job_view.study is not None
+            or not job_view.weights
+            or not owns_files(self._org, job_view)
+        ):
             return
         try:
             if (recording := self._recordings.pop(id_, None)) is None:

@@ -11,7 +11,7 @@ from node.ml.ports import Learner, LearnerError
 
 Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 
-ALGORITHMS: Final[dict[str, type[Algorithm]]] = {FEDAVG: FedAvg}
+ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: FedAvg}
 """The algorithms of training jobs. The daemon adds `statistics`, which needs its studies."""
 
 

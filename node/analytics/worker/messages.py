@@ -1,0 +1,59 @@
+"""The requests to a study's worker, and its replies. Each is a frame's header; the docstrings list its parts."""
+
+from typing import Literal
+
+from node.analytics.data.choices import Choices
+from node.analytics.errors import Rule
+from node.analytics.spec.fields import Strict
+
+
+class Table(Strict):
+    """A site's table, and how its owner chose to read it."""
+
+    path: str
+    sha256: str
+    """Identifies the rows: the path of a decrypted data set changes."""
+    choices: Choices
+    read_as: tuple[str, ...]
+    owners: int
+    """The number of the study's data owners."""
+
+
+class Load(Strict):
+    """Read and check the table. Parts: the plan, then the records of earlier cohorts. Reply: `Loaded`."""
+
+    do: Literal["load"] = "load"
+    table: Table
+    again: bool = False
+    """Whether to read a table that is already loaded."""
+
+
+class Loaded(Strict):
+    """See `node.analytics.data.site.Site`."""
+
+    rows: int
+    incomplete: tuple[str, ...]
+    vetoes: dict[str, Rule]
+    notes: tuple[str, ...]
+
+
+class Contribute(Strict):
+    """Compute a round's words. Parts: the plan, the recipe, the state, a secret, then the records of earlier cohorts.
+
+    Reply: `Contributed`.
+    """
+
+    do: Literal["contribute"] = "contribute"
+    table: Table
+    query: str
+    """The query's id."""
+    sites: tuple[str, ...]
+    site: str
+    own_cells: bool
+
+
+class Contributed(Strict):
+    """Parts: the words as little-endian int32, and the cohort's record, which is empty in a veto round."""
+
+    veto: Rule | None = None
+    """The rule by which the site must leave the query. There are no parts then."""

@@ -1,0 +1,113 @@
+"""The worker process of a study. It keeps the site's rows in memory, and answers one request at a time."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from node.analytics.data.site import Site, open_site
+from node.analytics.errors import AnalyticsError, Blocked, Rule
+from node.analytics.queries.registry import computation_for
+from node.analytics.spec.fields import Strict
+from node.analytics.spec.plan import decode_plan
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.sums.computation import Computation
+from node.analytics.sums.frame import Frame
+from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
+from node.programs.extra_files import digest_of
+from node.programs.serving import connect
+from node.tables import TableError, file_source
+from node.tables.read_as import parse_read_as
+
+SELECTIONS_KEPT_MAX: Final = 4
+"""Each holds a copy of one query's columns."""
+NOTES_MAX: Final = 200
+
+Reply = tuple[Strict, Sequence[bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """A query's rows, or this site's veto."""
+
+    computation: Computation
+    frame: Frame | None = None
+    record: bytes = b""
+    veto: Rule | None = None
+
+
+class Worker:
+    """Handles the requests. Methods raise `AnalyticsError`, `TableError` and `OSError`."""
+
+    def __init__(self) -> None:
+        self._loaded: tuple[Table, Site] | None = None
+        self._selections: dict[tuple[str, int], _Selection] = {}
+
+    def handle(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> Reply:
+        """Answer one request."""
+        if header["do"] == "load":
+            return self._load(Load.model_validate(header), *parts)
+        return self._contribute(Contribute.model_validate(header), *parts)
+
+    def _load(self, request: Load, plan: bytes, *history: bytes) -> Reply:
+        if request.again:
+            self._loaded = None
+        site = self._site(request.table, plan, history)
+        notes = site.notes[:NOTES_MAX]
+        return Loaded(rows=site.rows, incomplete=site.incomplete, vetoes=dict(site.vetoes), notes=notes), ()
+
+    def _contribute(
+        self, request: Contribute, plan: bytes, recipe: bytes, file: bytes, secret: bytes, *history: bytes
+    ) -> Reply:
+        site = self._site(request.table, plan, history)
+        # The history only grows. Another query may have added a cohort that conflicts with this one.
+        key = (request.query, len(history))
+        if key not in self._selections:
+            if len(self._selections) >= SELECTIONS_KEPT_MAX:
+                del self._selections[next(iter(self._selections))]
+            self._selections = {other: kept for other, kept in self._selections.items() if other[0] != request.query}
+            self._selections[key] = _select(site, request, recipe, history)
+        selection = self._selections[key]
+        state = selection.computation.open(file)
+        try:
+            words = selection.computation.contribute(state, selection.frame, secret, veto=selection.veto)
+        except Blocked as blocked:
+            return Contributed(veto=blocked.rule), ()
+        record = b"" if selection.computation.is_veto_round(state) else selection.record
+        return Contributed(), (words.astype("<i4").tobytes(), record)
+
+    def _site(self, table: Table, plan: bytes, history: Sequence[bytes]) -> Site:
+        key = table.model_copy(update={"path": ""})
+        if self._loaded is None or self._loaded[0] != key:
+            self._loaded, self._selections = None, {}
+            path, read_as = Path(table.path), parse_read_as(table.read_as)
+            site = open_site(file_source(path), decode_plan(plan), table.choices, history, read_as, owners=table.owners)
+            if digest_of(path) != table.sha256:
+                raise AnalyticsError(f"{path.name} changed while it was being read")
+            self._loaded = key, site
+        return self._loaded[1]
+
+
+def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[bytes]) -> _Selection:
+    query = decode_recipe(recipe)
+    computation = computation_for(Analysis(site.plan, query, request.sites), own_cells=request.own_cells)
+    try:
+        frame = site.select(query, request.sites.index(request.site), history)
+    except Blocked as blocked:
+        return _Selection(computation, veto=blocked.rule)
+    return _Selection(computation, frame, site.record(query.cohort))
+
+
+def main() -> None:
+    """Serve the daemon until it closes stdin."""
+    requests, respond = connect(waiting_max=1)
+    worker = Worker()
+    for header, parts in requests:
+        del header["parts"]
+        try:
+            reply, reply_parts = worker.handle(header, parts)
+        except (AnalyticsError, TableError, OSError) as error:
+            respond({"error": str(error)}, ())
+        else:
+            respond({"done": reply.model_dump(mode="json")}, reply_parts)

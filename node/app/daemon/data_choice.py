@@ -1,0 +1,95 @@
+"""Resolves the data that an operator names in an approval: a file in the member's folder, or a data set."""
+
+import asyncio
+import shlex
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from node.app.daemon.transfers import grants_for_data
+from node.app.folder.approved_data import SelectedDataSet
+from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output
+from node.app.folder.settings import Folder
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId, data_owner
+from node.edge.vault import Vault, VaultError, Version
+from node.ledger.contracts import sharing
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import Used, why_not_used
+from node.ledger.messages import refusal_message
+from node.ledger.system import head
+from node.operator import OperatorRefusal
+
+_TRAINS = (Operation.TRAIN, None)
+"""An authorization has no operation, and permits all of them."""
+
+
+class DataChooser:
+    """Methods raise `OperatorRefusal`."""
+
+    def __init__(self, org: OrgId, folder: Folder, state: StateReader, vault: Callable[[], Vault]) -> None:
+        self._org = org
+        self._folder = folder
+        self._state = state
+        self._vault = vault
+
+    def file(self, data: str) -> Path:
+        """The path of a file or folder in the member's folder."""
+        root = self._folder.root.resolve()
+        if is_output(root, data):
+            raise OperatorRefusal(OUTPUT_AS_DATA.format(data))
+        if (folder := folder_in(root, data)) is not None:
+            return folder
+        path = (root / data).resolve()
+        if not path.is_relative_to(root):
+            raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
+        if not path.is_file():
+            raise OperatorRefusal(f"there is no file {data} in the member's folder")
+        # A link keeps its own name, as in training.
+        return root / data
+
+    async def data_set(self, data: str, basis: bytes, purpose: str) -> tuple[SelectedDataSet, tuple[Used, ...]]:
+        """The latest version of a data set in the vault, and what an approval with it declares to the ledger."""
+        registered = {
+            entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
+        }
+        own = data_owner(data) == self._org
+        if not registered and not own:
+            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
+        version = await asyncio.to_thread(self._latest_local_version, data, registered)
+        requested = Digest(basis) if basis else None
+        used: tuple[Used, ...] = ()
+        if registered:
+            grant = None if own else self._find_grant(data, version, requested, purpose)
+            used = (Used(data, registered[version.root], grant),)
+        return SelectedDataSet(data, version.number, version.root), used
+
+    def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
+        """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
+        try:
+            records, name = self._vault().records_of(data)
+            stored = [version for version in records.versions(name) if not registered or version.root in registered]
+        except VaultError as error:
+            raise OperatorRefusal(str(error)) from error
+        if not stored:
+            command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
+            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
+        return max(stored, key=lambda version: registered.get(version.root, version.number))
+
+    def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
+        """Find the grant that lets this member train on another member's data set for this purpose."""
+        received = () if version.received is None else (version.received.basis,)
+        granted = (basis.id for basis in grants_for_data(self._state, self._org, data) if basis.operation in _TRAINS)
+        candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
+        reasons = [self._denial_reason(Used(data, 1, basis), purpose) for basis in candidates]
+        for basis, reason in zip(candidates, reasons, strict=True):
+            if reason is None:
+                return basis
+        reason = reasons[0] if reasons else "This member has no grant for it."
+        raise OperatorRefusal(
+            f"{reason} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
+        )
+
+    def _denial_reason(self, used: Used, purpose: str) -> str | None:
+        refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
+        return None if refusal is None else refusal_message("training", *refusal)

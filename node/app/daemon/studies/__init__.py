@@ -1,0 +1,5 @@
+"""A member's part in studies. See docs/internals/statistics.md.
+
+`approval` prepares a study's approval, and `data` keeps its rows in a worker. `checks` decides about each query, and
+`agent` submits those decisions. `documents` has what the operator reads. The training engine runs the rounds.
+"""

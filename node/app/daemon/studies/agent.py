@@ -1,0 +1,132 @@
+"""Answers this member's open queries: approves or refuses each, and ends those that have waited too long."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from node.analytics.errors import AnalyticsError
+from node.app.daemon.studies.checks import is_awaited, is_unlisted, needs_person, why_invalid
+from node.app.daemon.studies.data import StudyData
+from node.base.codec import encode
+from node.base.ports import Clock, StateReader, Writes
+from node.base.types import Digest, Height, OrgId
+from node.core.averaging.round_plan import ledger_reason
+from node.engine.capability import Capability
+from node.engine.training.algorithms.statistics import computation_of, study_of
+from node.engine.training.secure import JobKeyStore
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import WHY_CHARACTERS_MAX, view
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import ApproveSecure, EndQuery, JobView, Refuse
+from node.ledger.system import later_ms
+
+CHECK_S: Final = 1.0
+"""How often deadlines are checked while there are open queries or workers."""
+CLOCK_MARGIN_MS: Final = 5_000
+"""Before the block time reaches a query's deadline, its analyst's `end-query` would count as a cancellation."""
+LOAD_S_MAX: Final = 3_600.0
+DATA_UNUSABLE: Final = (
+    "Its data has changed since it approved the study, is unreadable, or has a privacy budget. "
+    "Its operator sees the cause with: lepton study show"
+)
+
+log = structlog.get_logger()
+
+
+class QueryAgent(Capability):
+    """Reconciles the ledger's open queries with this member's decisions."""
+
+    def __init__(
+        self,
+        org: OrgId,
+        state: StateReader,
+        clock: Clock,
+        data: StudyData,
+        keys: JobKeyStore,
+        submit: Callable[[str, str, bytes], Awaitable[None]],
+    ) -> None:
+        """`submit` may be repeated until the ledger records the call."""
+        self._org = org
+        self._state = state
+        self._clock = clock
+        self._data = data
+        self._keys = keys
+        self._submit = submit
+        self._wake = asyncio.Event()
+        self._loading: dict[Digest, asyncio.Task[None]] = {}
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Wake up if a study has changed, which includes a new query."""
+        if writes is None or studies.changed_studies(writes):
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Work until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._wake.clear()
+                queries = training.open_queries(view(self._state, training.CONTRACT))
+                queries = [query for query in queries if self._org in query.terms.participants]
+                for query in queries:
+                    await self._answer(study_of(self._state, query), query, group)
+                self._loading = {id_: task for id_, task in self._loading.items() if not task.done()}
+                await self._data.stop_unused()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(CHECK_S if queries or self._data.workers else None):
+                        await self._wake.wait()
+
+    def wake(self) -> None:
+        """Look again, because a worker may have started."""
+        self._wake.set()
+
+    async def why_refused(self, study: StudyView, query: JobView) -> str | None:
+        """Why this member cannot approve the query; None if it can. The reason may be published."""
+        if (why := why_invalid(self._state, study, query, self._now_ms())) is not None:
+            return why
+        if self._org not in study.terms.owners:
+            return None
+        if (why := self._data.why_not(study, computation_of(study, query).length)) is not None:
+            return why
+        try:
+            await self._data.verify(study)
+        except (AnalyticsError, OSError) as error:
+            log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))
+            return DATA_UNUSABLE
+        return None
+
+    async def approval(self, query: JobView) -> tuple[str, bytes]:
+        """The method and payload that approve a query. Raises `OSError`."""
+        approve = query.approval_for(self._org)
+        if not query.aggregation.secure:
+            return "approve", encode(approve)
+        key = await asyncio.to_thread(self._keys.create, query.id)
+        return "approve-secure", encode(ApproveSecure(approve, key))
+
+    async def _answer(self, study: StudyView, query: JobView, group: asyncio.TaskGroup) -> None:
+        now_ms = self._now_ms()
+        # People need more than ten minutes. They have until the study expires.
+        ends_ms = study.terms.expires_ms if is_unlisted(study, query) else 0
+        if query.expires_ms is not None and now_ms >= max(query.expires_ms, ends_ms) + CLOCK_MARGIN_MS:
+            await self._submit(training.CONTRACT, "end-query", encode(EndQuery(query.id)))
+        elif is_awaited(query, self._org):
+            if needs_person(study, query, self._org):
+                why = why_invalid(self._state, study, query, now_ms)
+            elif (why := await self.why_refused(study, query)) is None:
+                await self._submit(training.CONTRACT, *await self.approval(query))
+                if self._org in study.terms.owners and study.id not in self._loading:
+                    self._loading[study.id] = group.create_task(self._load(study))
+            if why is not None:
+                refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())
+                await self._submit(training.CONTRACT, "refuse", encode(refusal))
+
+    async def _load(self, study: StudyView) -> None:
+        """Read the rows while the query starts. If that fails, its first round tries again and reports the error."""
+        with suppress(AnalyticsError, OSError):
+            async with asyncio.timeout(LOAD_S_MAX):
+                await self._data.load(study)
+
+    def _now_ms(self) -> int:
+        return later_ms(self._state, self._clock.now().wall_ms)

@@ -1,0 +1,137 @@
+"""The operator's calls and topics for studies and queries."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, replace
+
+from node.analytics.errors import AnalyticsError
+from node.app.daemon.queries import Query
+from node.app.daemon.queries.ids import resolve_id
+from node.app.daemon.studies.agent import QueryAgent
+from node.app.daemon.studies.approval import StudyApprovals
+from node.app.daemon.studies.checks import is_awaited
+from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
+from node.base.codec import encode
+from node.base.ports import Clock, StateReader
+from node.base.types import OrgId
+from node.engine.training.algorithms.statistics import study_of
+from node.engine.training.results import Results
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyState, StudyView
+from node.ledger.contracts.training import JobState, JobView
+from node.ledger.system import later_ms
+from node.ml.ports import LearnerError
+from node.operator import LISTED_MAX, OperatorRefusal, Outcome, StudyOptions, topics
+from node.operator.study_shapes import QueryResult, QuerySummary, Study, StudyReview, StudySummary
+
+
+@dataclass(frozen=True, slots=True)
+class StudyCalls:
+    """Implements `StudyBackend`. Methods raise `OperatorRefusal`."""
+
+    org: OrgId
+    state: StateReader
+    clock: Clock
+    approvals: StudyApprovals
+    data: StudyData
+    agent: QueryAgent
+    results: Results
+    submit: Callable[[str, str, bytes], Awaitable[Outcome]]
+    """Submits a transaction, and waits for its block."""
+
+    def topics(self) -> Mapping[str, Query]:
+        """The topics whose documents depend on this member."""
+        return {
+            **topics.STUDIES.bind(self._read_studies),
+            **topics.STUDY.bind(self._read_study),
+            **topics.QUERY.bind(self._read_query),
+        }
+
+    async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
+        try:
+            return await self.approvals.review(self._study(study.hex()), options)
+        finally:
+            self.agent.wake()
+
+    async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
+        try:
+            approve, notes = await self.approvals.prepare(self._study(study.hex()), options)
+        finally:
+            self.agent.wake()
+        return replace(await self.submit(studies.CONTRACT, "approve", encode(approve)), notes=notes)
+
+    async def approve_query(self, query: bytes) -> Outcome:
+        study, job = self._query(query.hex())
+        if not is_awaited(job, self.org):
+            state = query_summary(study, job, self.org)["state"]
+            raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")
+        if (why := await self.agent.why_refused(study, job)) is not None:
+            raise OperatorRefusal(f"cannot approve the query: {self.data.errors.get(study.id) or why}")
+        try:
+            method, payload = await self.agent.approval(job)
+        except OSError as error:
+            raise OperatorRefusal(f"cannot store this member's key for the query: {error}") from error
+        return await self.submit(training.CONTRACT, method, payload)
+
+    async def result(self, query: bytes) -> QueryResult:
+        study, job = self._query(query.hex())
+        if self.org not in job.terms.participants:
+            raise OperatorRefusal(f"only the query's participants have its result: {', '.join(job.terms.participants)}")
+        if job.state is not JobState.DONE or job.model is None:
+            state = query_summary(study, job, self.org)["state"]
+            raise OperatorRefusal(
+                f"the query has no result: it is {state}" + (f" ({job.reason})" if job.reason else "")
+            )
+        try:
+            path = self.results.result_path(job) or await self.results.restore(job, job.training_round, job.model)
+            return query_result(study, job, await asyncio.to_thread(path.read_bytes))
+        except (AnalyticsError, LearnerError, OSError) as error:
+            raise OperatorRefusal(f"cannot read the query's result: {error}") from error
+
+    def _read_studies(self, state: StateReader) -> list[StudySummary]:
+        newest = studies.newest_studies(view(state, studies.CONTRACT), LISTED_MAX)
+        return [study_summary(study, self._now_ms()) for study in newest]
+
+    def _read_study(self, state: StateReader, study: str, count: int = LISTED_MAX) -> Study:
+        """A study with its `count` newest queries."""
+        found = self._study(study)
+        queries = studies.queries(view(state, studies.CONTRACT), found.id, count)
+        return {
+            **study_summary(found, self._now_ms()),
+            "plan": plan_fields(found),
+            "queries": [query_summary(found, query, self.org) for query in queries],
+            "notes": self._notes(found),
+        }
+
+    def _read_query(self, state: StateReader, query: str) -> QuerySummary:
+        return query_summary(*self._query(query), self.org)
+
+    def _notes(self, study: StudyView) -> list[str]:
+        if self.org not in study.terms.owners:
+            return []
+        why = self.data.why_not(study) or self.data.errors.get(study.id)
+        is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+        notes = [f"this member cannot answer queries: {why}"] if why and is_open else []
+        if study.approval_of(self.org) is None:
+            return notes
+        try:
+            return [*notes, *self.data.choices(study).notes]
+        except (AnalyticsError, OSError) as error:
+            return notes or [str(error)]
+
+    def _study(self, begin: str) -> StudyView:
+        id_ = resolve_id(self.state, "study", begin, "lepton study list")
+        study = studies.study(view(self.state, studies.CONTRACT), id_)
+        assert study is not None
+        return study
+
+    def _query(self, begin: str) -> tuple[StudyView, JobView]:
+        id_ = resolve_id(self.state, "query", begin, "lepton study show")
+        query = training.job(view(self.state, training.CONTRACT), id_)
+        assert query is not None
+        return study_of(self.state, query), query
+
+    def _now_ms(self) -> int:
+        return later_ms(self.state, self.clock.now().wall_ms)

@@ -1,0 +1,212 @@
+"""The rows with which this member approved its studies: whether they may be used, their workers and their history."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+
+from node.analytics.data.choices import Choices
+from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.worker.client import WorkerClient
+from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
+from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.study_records import History, StudyChoices, StudyRecords
+from node.base.ports import Clock, StateReader
+from node.base.types import Digest, OrgId
+from node.core.averaging.sum import Int32s
+from node.engine.training.algorithms.statistics import plan_of
+from node.engine.training.egress import EgressPolicy
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyState, StudyView
+from node.ledger.contracts.training import JobView
+from node.ledger.system import later_ms
+from node.ml.ports import LearnerError
+
+IDLE_MS: Final = 900_000
+"""A worker is stopped after this long without a request."""
+IDLE_WORKERS_MAX: Final = 4
+
+
+@dataclass(slots=True)
+class _Worker:
+    client: WorkerClient
+    used_ms: int
+    users: int = 0
+
+
+class StudyData:
+    """Implements the engine's `StudyRows`. Methods raise `AnalyticsError`, whose message is private, and `OSError`."""
+
+    def __init__(
+        self,
+        org: OrgId,
+        state: StateReader,
+        clock: Clock,
+        rows: ApprovedRows,
+        records: StudyRecords,
+        egress: EgressPolicy,
+        memory_mb: int | None,
+    ) -> None:
+        self._org = org
+        self._state = state
+        self._clock = clock
+        self._rows = rows
+        self._records = records
+        self._egress = egress
+        self._memory_mb = memory_mb
+        self.workers: dict[Digest, _Worker] = {}
+        """By study."""
+        self.errors: dict[Digest, str] = {}
+        """Why the last attempt to use a study's data failed."""
+        self._history_locks = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
+
+    def why_not(self, study: StudyView, values: int = 0) -> str | None:
+        """Why this member's policy or the ledger forbids using the rows now. The reason may be published."""
+        try:
+            k = plan_of(study).k
+        except AnalyticsError as error:
+            return str(error)
+        if violations := self._egress.study_violations(k, len(study.terms.owners), values):
+            return f"this member's egress policy does not allow it: {'; '.join(violations)}"
+        approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
+        used = () if approval is None else approval.used
+        refusal = studies.why_not_used(self._state, used, self._org, study.terms.purpose, time_ms=now_ms)
+        return None if refusal is None else refusal.reason
+
+    def choices(self, study: StudyView) -> StudyChoices:
+        """The choices of this member's approval on the ledger. Blocking."""
+        return self._records.choices(study.id, self._approved(study))
+
+    async def review(self, study: StudyView, path: Path, choices: StudyChoices) -> tuple[Loaded, History]:
+        """Check a table against the study's plan, and against the earlier queries on it."""
+        await self._require_no_budget(path)
+        history = await asyncio.to_thread(self._records.history, choices.sha256)
+        request = Load(table=_table(study, path, choices), again=True)
+        async with self._worker(study.id) as worker:
+            return (await worker.request(request, [study.terms.plan, *history.cohorts], Loaded))[0], history
+
+    async def verify(self, study: StudyView) -> None:
+        """Check that the approved data is unchanged and has no privacy budget."""
+        async with self._using(study):
+            pass
+
+    async def load(self, study: StudyView) -> None:
+        """Have the worker read the rows, unless it has them."""
+        async with self._using(study) as (worker, table):
+            history = await asyncio.to_thread(self._records.history, _sha256(table))
+            await worker.request(Load(table=table), [study.terms.plan, *history.cohorts], Loaded)
+
+    async def begin(self, study: StudyView) -> bool:
+        table, owners = (await asyncio.to_thread(self.choices, study)).sha256, study.terms.owners
+        async with self._history_locks[table]:
+            history = await asyncio.to_thread(self._records.history, table)
+            if owners not in history.owners:
+                await self._keep(table, replace(history, owners=(*history.owners, owners)))
+        return any(earlier != owners for earlier in history.owners)
+
+    async def contribute(
+        self, study: StudyView, query: JobView, state: bytes, secret: bytes, *, own_cells: bool
+    ) -> Int32s:
+        if (why := self.why_not(study, query.length)) is not None:
+            raise AnalyticsError(why)
+        # Otherwise two studies could each use a cohort that the other's rules out.
+        async with self._using(study) as (worker, table), self._history_locks[_sha256(table)]:
+            history = await asyncio.to_thread(self._records.history, _sha256(table))
+            request = Contribute(
+                table=table, query=query.id.hex(), sites=study.terms.owners, site=self._org, own_cells=own_cells
+            )
+            inputs = [study.terms.plan, query.terms.recipe, state, secret, *history.cohorts]
+            reply, parts = await worker.request(request, inputs, Contributed)
+            if reply.veto is None and parts[1] and parts[1] not in history.cohorts:
+                await self._keep(_sha256(table), replace(history, cohorts=(*history.cohorts, parts[1])))
+        if reply.veto is not None:
+            raise Blocked(reply.veto, "This site vetoes the round.")
+        return np.frombuffer(parts[0], "<i4")
+
+    async def stop_unused(self) -> None:
+        """Stop the workers that are idle, or whose rows may no longer be used."""
+        by_use = sorted(self.workers, key=lambda id_: self.workers[id_].used_ms, reverse=True)
+        for rank, id_ in enumerate(by_use):
+            worker, study = self.workers[id_], studies.study(view(self._state, studies.CONTRACT), id_)
+            is_open = study is not None and study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+            is_idle = rank >= IDLE_WORKERS_MAX or self._clock.now().mono_ms >= worker.used_ms + IDLE_MS
+            if not worker.users and (study is None or not is_open or is_idle or self.why_not(study)):
+                await self._stop(id_)
+
+    async def close(self) -> None:
+        """Stop all workers."""
+        for id_ in tuple(self.workers):
+            await self._stop(id_)
+
+    async def _stop(self, study: Digest) -> None:
+        await self.workers.pop(study).client.stop()
+        if study not in self.workers:
+            await self._rows.release(study)
+
+    async def _keep(self, table: Digest, history: History) -> None:
+        """Finish the write even if cancelled: it must not overwrite that of the lock's next holder."""
+        writing = asyncio.ensure_future(asyncio.to_thread(self._records.keep_history, table, history))
+        try:
+            await asyncio.shield(writing)
+        finally:
+            await asyncio.wait([writing])
+
+    @asynccontextmanager
+    async def _worker(self, study: Digest) -> AsyncIterator[WorkerClient]:
+        worker = self.workers.setdefault(study, _Worker(WorkerClient(self._memory_mb), 0))
+        worker.users += 1
+        try:
+            yield worker.client
+        finally:
+            worker.users -= 1
+            worker.used_ms = self._clock.now().mono_ms
+
+    @asynccontextmanager
+    async def _using(self, study: StudyView) -> AsyncIterator[tuple[WorkerClient, Table]]:
+        async with self._worker(study.id) as worker:
+            try:
+                yield worker, await self._approved_table(study)
+            except (AnalyticsError, OSError) as error:
+                self.errors[study.id] = str(error)
+                raise
+        self.errors.pop(study.id, None)
+
+    async def _approved_table(self, study: StudyView) -> Table:
+        choices = await asyncio.to_thread(self.choices, study)
+        try:
+            path = await self._rows.study_path(study.id, self._approved(study))
+        except LearnerError as error:
+            raise AnalyticsError(str(error)) from error
+        await self._require_no_budget(path)
+        return _table(study, path, choices)
+
+    async def _require_no_budget(self, path: Path) -> None:
+        try:
+            await self._rows.require_no_bypass(path, (), "statistics are not differentially private, so use other data")
+        except LearnerError as error:
+            raise AnalyticsError(str(error)) from error
+
+    def _approved(self, study: StudyView) -> Digest:
+        if (approval := study.approval_of(self._org)) is None:
+            raise AnalyticsError("this member has not approved the study")
+        return approval.data
+
+
+def _table(study: StudyView, path: Path, choices: StudyChoices) -> Table:
+    return Table(
+        path=str(path.absolute()),
+        sha256=choices.sha256.hex(),
+        choices=Choices.model_validate_json(choices.choices),
+        read_as=choices.read_as,
+        owners=len(study.terms.owners),
+    )
+
+
+def _sha256(table: Table) -> Digest:
+    return Digest(bytes.fromhex(table.sha256))

@@ -1,0 +1,116 @@
+"""The operator's documents of studies and queries."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from node.analytics.errors import AnalyticsError, Rule
+from node.analytics.queries.registry import procedure_for
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.sums.state import Answered, read_outcome
+from node.analytics.sums.vetoes import explain_veto
+from node.app.daemon.studies.checks import is_awaited, needs_person
+from node.base.types import OrgId
+from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts.studies import StudyState, StudyView
+from node.ledger.contracts.training import Ending, JobState, JobView, awaited
+from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudySummary
+
+_STATES: Final[Mapping[JobState, QueryState]] = {
+    JobState.PROPOSED: "waiting",
+    JobState.PREPARING: "running",
+    JobState.TRAINING: "running",
+    JobState.DONE: "done",
+    JobState.FAILED: "failed",
+    JobState.REFUSED: "refused",
+    JobState.WITHDRAWN: "cancelled",
+}
+
+
+def study_summary(study: StudyView, now_ms: int) -> StudySummary:
+    """A study without its plan and queries."""
+    terms, is_open = study.terms, study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+    is_expired = is_open and study.is_expired(now_ms)
+    return {
+        "id": study.id.hex(),
+        "name": terms.name,
+        "purpose": terms.purpose,
+        "state": "expired" if is_expired else study.state.name.lower(),
+        "reason": study.reason,
+        "proposer": study.proposer,
+        "proposed_ms": study.proposed_ms,
+        "owners": list(terms.owners),
+        "analysts": list(terms.analysts),
+        "sites": {
+            approval.org: {
+                "rows": approval.rows,
+                "incomplete": list(approval.incomplete),
+                "data_sets": [used.data for used in approval.used],
+            }
+            for approval in study.approvals
+        },
+        "awaited": [] if is_expired else list(study.waiting_for),
+        "kinds": list(terms.kinds),
+        "quota": terms.quota,
+        "used": study.asked,
+        "expires_ms": terms.expires_ms,
+        "amends": None if terms.amends is None else terms.amends.hex(),
+        "superseded_by": None if study.successor is None else study.successor.hex(),
+    }
+
+
+def plan_fields(study: StudyView) -> dict[str, Any] | None:
+    """The plan as JSON; None if it is invalid."""
+    try:
+        return plan_of(study).model_dump(mode="json")
+    except AnalyticsError:
+        return None
+
+
+def query_summary(study: StudyView, query: JobView, org: OrgId) -> QuerySummary:
+    """A query, as the member `org` sees it."""
+    fields, rule, advice = None, next((left.why for left in query.left_out if left.why in tuple(Rule)), None), ""
+    with suppress(AnalyticsError):
+        asked = decode_recipe(query.terms.recipe)
+        fields = asked.model_dump(mode="json")
+        if rule is not None:
+            advice = explain_veto(procedure_for(Analysis(plan_of(study), asked, study.terms.owners)), Rule(rule))
+    waiting = [other for other in query.terms.participants if is_awaited(query, other)]
+    return {
+        "id": query.id.hex(),
+        "study": study.id.hex(),
+        "analyst": query.proposer,
+        "proposed_ms": query.proposed_ms,
+        "query": fields,
+        "state": "withheld" if query.ending is Ending.WITHHELD else _STATES[query.state],
+        "reason": query.reason,
+        "rule": rule,
+        "advice": advice,
+        "awaited": list(awaited(query.current) if query.active and query.current is not None else waiting),
+        "participants": list(query.terms.participants),
+        "sites": list(study.terms.owners),
+        "masked": query.aggregation.secure,
+        "round": query.training_round,
+        "digest": query.model.hex() if query.state is JobState.DONE and query.model is not None else None,
+        "decision": (
+            f"The study does not approve {query.name} queries automatically." if needs_person(study, query, org) else ""
+        ),
+    }
+
+
+def query_result(study: StudyView, query: JobView, file: bytes) -> QueryResult:
+    """A finished query's final state `file`. Raises `AnalyticsError`."""
+    outcome = read_outcome(file)
+    assert query.model is not None, "a query that is done has a state"
+    return {
+        "id": query.id.hex(),
+        "digest": query.model.hex(),
+        "state": file.decode(),
+        "result": outcome.result if isinstance(outcome, Answered) else None,
+        "rule": None if isinstance(outcome, Answered) else outcome.rule,
+        "message": "" if isinstance(outcome, Answered) else outcome.message,
+        "plan": plan_of(study).model_dump(mode="json"),
+        "query": decode_recipe(query.terms.recipe).model_dump(mode="json"),
+        "sites": list(study.terms.owners),
+    }

@@ -1,0 +1,123 @@
+"""Studies on in-process members, through their daemons' operator calls and without a client's checks."""
+
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import numpy as np
+
+from node.analytics.spec.descriptive import Count
+from node.analytics.spec.plan import encode_plan, parse_plan
+from node.analytics.spec.query import Analysis
+from node.app.jobs.queries import ask
+from node.base.codec import encode
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import view
+from node.operator import StudyOptions
+from node.testing.cluster import Cluster
+
+ANALYST = "analyst"
+DAY_MS = 86_400_000
+WAIT_S = 120
+COUNT = Count()
+PLAN = {
+    "columns": {
+        "age": {"kind": "numeric", "resolution": 1.0, "cuts": (40.0, 60.0)},
+        "score": {"kind": "numeric"},
+        "sex": {"kind": "categorical", "levels": ("F", "M")},
+        "disease": {"kind": "categorical", "levels": ("0", "1")},
+    },
+    "cohorts": {"all": {}, "older": {"where": ("age >= 50",)}},
+}
+
+
+def rows_of(org):
+    """60, 70, ... rows for m1, m2, ...: the ages count up from 20, and the first row has no score."""
+    random = np.random.default_rng(int(org[1:]))
+    return [
+        (20 + at, round(random.normal(), 3) if at else "", "FM"[at % 2], int(random.random() < 0.5))
+        for at in range(50 + 10 * int(org[1:]))
+    ]
+
+
+def write_rows(member, rows, name="rows.csv"):
+    lines = [",".join(PLAN["columns"]), *(",".join(map(str, row)) for row in rows)]
+    (member.folder.root / name).write_text("\n".join(lines) + "\n")
+
+
+class Studies:
+    """Proposes, approves and queries studies. Calls refer to the last study unless they name one."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.owners = tuple(org for org in cluster.members if org != ANALYST)
+        self.analyst = ANALYST if ANALYST in cluster.members else self.owners[0]
+        self.id = None
+        self.plans = {}
+        for org in self.owners:
+            write_rows(cluster[org], rows_of(org))
+
+    def calls(self, org):
+        return self.cluster[org].up.studies
+
+    def read(self, org, topic, **arguments):
+        return self.cluster[org].up.backend.read(topic, arguments)
+
+    def job(self, query, org=None):
+        return training.job(view(self.cluster[org or self.analyst].up.store.state, training.CONTRACT), query)
+
+    async def submit(self, org, contract, method, payload):
+        """Returns the transaction's id, once every running member has its block."""
+        outcome = await self.cluster[org].up.backend.submit(contract, method, encode(payload), WAIT_S)
+        assert outcome.accepted, outcome.reason
+        await self.cluster.until_height(outcome.height, WAIT_S)
+        return outcome.transaction
+
+    async def propose(self, plan=None, **changes):
+        plan = parse_plan(PLAN | (plan or {}))
+        kinds, expires_ms = ("count", "crosstab", "glm", "table1"), self.cluster.clock.now().wall_ms + DAY_MS
+        terms = studies.StudyTerms("a", "tests", self.owners, (self.analyst,), kinds, 99, expires_ms, encode_plan(plan))
+        terms = replace(terms, **changes)
+        self.id = await self.submit(self.analyst, studies.CONTRACT, "propose", terms)
+        self.plans[self.id] = plan, terms.owners
+        return self.id
+
+    async def approve(self, org, data="rows.csv", **options):
+        outcome = await self.calls(org).approve(self.id, StudyOptions(data, **options))
+        assert outcome.accepted, outcome.reason
+        await self.cluster.until_height(outcome.height, WAIT_S)
+        return outcome
+
+    async def start(self, plan=None, **changes):
+        """Propose a study, and approve it at all its owners."""
+        await self.propose(plan, **changes)
+        for org in self.plans[self.id][1]:
+            await self.approve(org)
+        return self.id
+
+    async def ask(self, query=COUNT, study=None, **changes):
+        plan, owners = self.plans[study or self.id]
+        payload = replace(ask(study or self.id, Analysis(plan, query, owners)), **changes)
+        return await self.submit(self.analyst, studies.CONTRACT, "ask", payload)
+
+    async def ended(self, query):
+        """The query's summary at the analyst, once it has ended at every running member."""
+        await self.cluster.until(
+            lambda: all(self.job(query, member.org).expires_ms is None for member in self.cluster.running), WAIT_S
+        )
+        return self.read(self.analyst, "query", query=query.hex())
+
+    async def result(self, query):
+        summary = await self.ended(query)
+        assert summary["state"] in ("done", "withheld"), summary["reason"]
+        return await self.calls(self.analyst).result(query)
+
+    async def run(self, query=COUNT, study=None):
+        return await self.result(await self.ask(query, study))
+
+
+@asynccontextmanager
+async def study_cluster(owners=3, *, analyst=True, **options):
+    """Members m1, m2, ... with `rows.csv`, and an analyst without data."""
+    names = [f"m{number}" for number in range(1, owners + 1)] + [ANALYST] * analyst
+    async with Cluster(names, network="memory", **options) as cluster:
+        yield Studies(cluster)
