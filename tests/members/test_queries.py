@@ -1,4 +1,4 @@
-"""Queries run on whole members: beside each other and beside training, across restarts, and with uncooperative peers."""
+"""Queries on whole members: beside each other and training, across restarts, and with uncooperative peers."""
 
 import pytest
 

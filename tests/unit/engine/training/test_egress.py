@@ -83,7 +83,7 @@ def recipe_with(**changes):
 )
 def test_values_max_applies_to_a_proposal(changes, values):
     job = SimpleNamespace(
-        state=JobState.PROPOSED, length=0, terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes))
+        study=None, state=JobState.PROPOSED, length=0, terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes))
     )
 
     assert EgressPolicy(values_max=values).violations(job) == []
@@ -96,7 +96,9 @@ def test_values_max_applies_to_a_proposal(changes, values):
     ("state", "length", "count"), [(JobState.PREPARING, 0, 0), (JobState.TRAINING, 10, 0), (JobState.TRAINING, 11, 1)]
 )
 def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, length, count):
-    job = SimpleNamespace(state=state, length=length, terms=SimpleNamespace(minimum=2, recipe=recipe_with()))
+    job = SimpleNamespace(
+        study=None, state=state, length=length, terms=SimpleNamespace(minimum=2, recipe=recipe_with())
+    )
 
     assert len(EgressPolicy(values_max=10).violations(job)) == count
 
@@ -115,7 +117,9 @@ def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, lengt
 )
 def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violated):
     policy = EgressPolicy(require_secure=True, epsilon_max=4, contributors_min=3)
-    job = SimpleNamespace(aggregation=Aggregation(secure), privacy_cost=cost, terms=SimpleNamespace(minimum=minimum))
+    job = SimpleNamespace(
+        study=None, aggregation=Aggregation(secure), privacy_cost=cost, terms=SimpleNamespace(minimum=minimum)
+    )
 
     assert [text.split()[0] for text in policy.violations(job)] == [f"egress.{name}" for name in violated]
 
@@ -129,7 +133,7 @@ def test_open_columns_can_be_forbidden(is_open, is_allowed):
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     }
-    job = SimpleNamespace(terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()))
+    job = SimpleNamespace(study=None, terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()))
 
     violations = EgressPolicy(allow_open_columns=is_allowed).violations(job)
 
