@@ -87,8 +87,8 @@ def verify_card(card: Path | str, *, genesis: Path | str, model: Path | str | No
 def _find(reader: SqliteReader, job: str) -> Digest:
     if not re.fullmatch("[0-9a-fA-F]{1,64}", job):
         raise InvalidArgument(f"{job!r} is not a job id; a card describes a job's result, so leave out any /ROUND")
-    keys = [key for key, _ in islice(view(reader, training.CONTRACT).scan(f"job/{job.lower()}"), 2)]
-    if len(keys) != 1:
-        problem = "several jobs begin" if keys else "no job begins"
+    ids = list(islice(training.job_ids_beginning(view(reader, training.CONTRACT), job.lower()), 2))
+    if len(ids) != 1:
+        problem = "several jobs begin" if ids else "no job begins"
         raise InvalidArgument(f"{problem} with {job!r}; to list them: lepton job list")
-    return Digest(bytes.fromhex(keys[0].removeprefix("job/")))
+    return ids[0]

@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from node.engine.training.secure.serving import ShareServer
-from node.ledger.contracts.training import jobs, rounds, verified_reduction
+from node.ledger.contracts.training import jobs, quorums, rounds, verified_reduction
 from node.ledger.contracts.training.open_round import OpenRound
 
 
@@ -21,5 +21,8 @@ BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
         ShareServer, "_why_no_reveal", lambda self, peer, request: None
     ),
     "one signature verifies a sum": lambda: patch.object(rounds, "sign", _trust_one_signer),
+    "a quorum closes an exact round": lambda: patch.object(
+        rounds, "round_quorum", lambda record, terms, protocol, exact: quorums.round_quorum(record, terms, protocol)
+    ),
     "present does not readmit": lambda: patch.object(jobs, "readmit", lambda open_, member: None),
 }

@@ -14,7 +14,7 @@ from tests.tools.training_search.scenario import draw
 
 def main() -> int:
     """Returns the exit status."""
-    parser = argparse.ArgumentParser(description="Inject faults into secure, robust and private training jobs.")
+    parser = argparse.ArgumentParser(description="Inject faults into secure, robust, private and exact training jobs.")
     parser.add_argument("--seeds", type=int, default=200, help="how many seeds to run (default: 200)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--bugs", action="store_true", help="break each of several rules, and expect a violation")

@@ -6,14 +6,18 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
 from node.engine.exchange.requests import ask_for
+from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts.training import CommitFrom, JobState, JobView, Phase, Reduced
+from tests.tools import exact_sum
 from tests.tools.training import TrainingWorld
+from tests.tools.training_search import queries
 from tests.tools.training_search.oracles import History, Shares, Violation, check_models, require
 from tests.tools.training_search.scenario import ROUNDS, Fault, Scenario
 from tests.tools.virtual_time import run_virtually
@@ -25,22 +29,16 @@ FALSE_ROOT = Digest(b"false".ljust(32))
 
 def run(scenario: Scenario, folder: Path) -> Counter[str]:
     """Returns the situations that the run reached. Raises `Violation`."""
-    return run_virtually(lambda loop: _Run(scenario, folder).play())
+    kind = _ExactRun if scenario.kind == "exact" else _Run
+    with patch.dict(ALGORITHMS, {exact_sum.NAME: queries.EndingSum}):
+        return run_virtually(lambda loop: kind(scenario, folder).play())
 
 
 class _Run:
     def __init__(self, scenario: Scenario, folder: Path) -> None:
         self._scenario = scenario
         self._rng = random.Random(scenario.seed)
-        self._world = TrainingWorld(
-            folder,
-            scenario.count,
-            length=60,
-            aggregation=scenario.aggregation,
-            privacy_cost=1_000 if scenario.kind == "private" else None,
-            rounds=ROUNDS,
-            minimum=scenario.minimum,
-        )
+        self._world = self._build_world(folder)
         self._history = History()
         self._shares = Shares(self._world.orgs)
         self._pending = list(scenario.faults)
@@ -50,6 +48,18 @@ class _Run:
         self._stage: tuple[int, Phase, int] = (0, Phase.COMMITTING, -1)
         self._violations: list[Violation] = []
         self._reached: Counter[str] = Counter()
+
+    def _build_world(self, folder: Path) -> TrainingWorld:
+        scenario = self._scenario
+        return TrainingWorld(
+            folder,
+            scenario.count,
+            length=60,
+            aggregation=scenario.aggregation,
+            privacy_cost=1_000 if scenario.kind == "private" else None,
+            rounds=ROUNDS,
+            minimum=scenario.minimum,
+        )
 
     async def play(self) -> Counter[str]:
         world, scenario = self._world, self._scenario
@@ -92,11 +102,14 @@ class _Run:
         blamed = {false.org for false in job.false_sums} | {left.org for left in job.left_out}
         require(blamed <= set(self._scenario.byzantine), f"honest members were excluded: {job.left_out}")
         self._reached["false sum recorded"] += bool(job.false_sums)
-        for org, member in world.members.items():
+        check_models(world, await self._models())
+
+    async def _models(self) -> dict[OrgId, bytes]:
+        for org, member in self._world.members.items():
             errors = [line for line in member.engine.status()["failing_jobs"].values() if "unexpected" in line]
             require(not errors, f"{org}: {errors}")
         try:
-            check_models(world, await world.models())
+            return await self._world.models()
         except TimeoutError:
             raise Violation("a running member never got the final model") from None
 
@@ -106,10 +119,14 @@ class _Run:
         (org,) = world.job.waiting_for
         record = world.record(world.job.training_round)
         require(any(entry.org == org for entry in record.commitments), f"{org} sits out without a commitment")
+        await self._check_idle()
+        self._reached["paused for a restored member"] += 1
+
+    async def _check_idle(self) -> None:
+        world = self._world
         transactions = len(world.blocks) + len(world.rejected)
         await asyncio.sleep(RESUME_S)
         require(len(world.blocks) + len(world.rejected) == transactions, "a paused job produces transactions")
-        self._reached["paused for a restored member"] += 1
 
     def _on_change(self, job: JobView) -> None:
         record = job.current
@@ -187,3 +204,27 @@ class _Run:
             take(org, method, payload)
 
         world.take = lie
+
+
+class _ExactRun(_Run):
+    """A query must wait for every member, and can fail only if one vetoes or has lost its files."""
+
+    def _build_world(self, folder: Path) -> TrainingWorld:
+        return queries.QueryWorld(folder, self._scenario)
+
+    async def _check_result(self) -> None:
+        world, job = self._world, self._world.job
+        if self._violations:
+            raise self._violations[0]
+        queries.check_rounds(world)
+        if job.active:
+            require(not all(member.alive for member in world.members.values()), f"did not resume: {job.current}")
+            await self._check_idle()
+            self._reached["query waited for a member that never returned"] += 1
+        elif job.state is JobState.DONE:
+            require(self._scenario.veto is None, "the query ended despite a veto")
+            queries.check_totals(job, await self._models())
+            self._reached[f"query done with {job.terms.minimum} participants"] += 1
+        else:
+            queries.check_failure(world, self._scenario)
+            self._reached[f"query left: {job.left_out[0].why}"] += 1

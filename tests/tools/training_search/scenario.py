@@ -4,11 +4,11 @@ import random
 from dataclasses import dataclass
 
 from node.base.types import OrgId
-from node.ledger.contracts.training import Aggregation, Phase, Rule, quorum
+from node.ledger.contracts.training import Aggregation, Phase, Rule, exact_options, quorum
 
 ROUNDS = 2
 MAX_UPDATE_BILLIONTHS = 4 * 10**9
-KINDS = ("secure", "robust", "secure", "robust", "private")
+KINDS = ("secure", "robust", "secure", "robust", "private", "exact", "exact")
 ACTIONS = ("kill", "kill", "partition", "block")
 STAGES = (
     (0, Phase.COMMITTING),
@@ -51,12 +51,16 @@ class Scenario:
     byzantine: tuple[OrgId, ...]
     """Members of a robust job that send huge updates, declare false peaks and sign false sums."""
     latency_s: float
+    veto: tuple[OrgId, int] | None = None
+    """The member of an exact job that refuses to contribute, and the round."""
 
 
 def draw(seed: int) -> Scenario:
     """The scenario of a seed."""
     rng = random.Random(seed)
     kind = KINDS[seed % len(KINDS)]
+    if kind == "exact":
+        return _draw_exact(seed, rng)
     count = rng.randint(4 if kind == "robust" else 3, 7)
     orgs = [OrgId(f"m{at}") for at in range(count)]
     if kind == "robust":
@@ -80,7 +84,19 @@ def draw(seed: int) -> Scenario:
     return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s)
 
 
+def _draw_exact(seed: int, rng: random.Random) -> Scenario:
+    count = rng.randint(1, 6)
+    orgs = [OrgId(f"m{at}") for at in range(count)]
+    faults = [_fault(rng, orgs) for _ in range(rng.randint(1, 5))]
+    if rng.random() < 0.3:
+        action, duration_s = rng.choice((("kill", None), ("restore", 0.1), ("restore", 4)))
+        faults.append(Fault(rng.choice(STAGES), rng.uniform(0, 0.1), action, (rng.choice(orgs),), duration_s))
+    veto = (rng.choice(orgs), rng.randint(1, ROUNDS)) if rng.random() < 0.15 else None
+    latency_s = rng.choice((0.005, 0.05, 0.2))
+    return Scenario(seed, "exact", count, count, exact_options(count).aggregation, tuple(faults), (), latency_s, veto)
+
+
 def _fault(rng: random.Random, orgs: list[OrgId]) -> Fault:
-    victims = rng.sample(orgs, rng.choice((1, 1, 2, rng.randint(1, len(orgs)))))
+    victims = rng.sample(orgs, min(len(orgs), rng.choice((1, 1, 2, rng.randint(1, len(orgs))))))
     delay_s = rng.choice((0, rng.uniform(0, 0.1), rng.uniform(0, 3)))
     return Fault(rng.choice(STAGES), delay_s, rng.choice(ACTIONS), tuple(victims), rng.choice((0.1, 1.5, 4, 12)))

@@ -4,6 +4,8 @@ from itertools import islice
 
 from node.base.ports import StateReader
 from node.base.types import Digest
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.registry import CONTRACTS
 from node.operator import OperatorRefusal
 
@@ -16,6 +18,9 @@ def read_ids(state: StateReader, kind: str, begin: str) -> list[str]:
     """The first `MATCHES_MAX` ids that begin with `begin`. `kind` is one of a contract's `ids`."""
     if kind not in _KEYS:
         raise OperatorRefusal(f"there is no kind of id {kind!r}; choose one of: {', '.join(_KEYS)}")
+    if kind == "job":
+        jobs = training.job_ids_beginning(view(state, training.CONTRACT), begin.lower())
+        return [id_.hex() for id_ in islice(jobs, MATCHES_MAX)]
     entries = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), MATCHES_MAX)
     return [key.decode().rpartition("/")[2] for key, _ in entries]
 

@@ -105,6 +105,7 @@ from node.ledger.contracts.training.store import (
     changed_jobs,
     is_query,
     job,
+    job_ids_beginning,
     job_ids_of,
     jobs_in,
     jobs_of,
@@ -118,6 +119,7 @@ from node.ledger.contracts.training.store import (
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
+    EXPONENT_MIN,
     LEAF_VALUES_MAX,
     PARTICIPANTS_MAX,
     REASON_CHARACTERS_MAX,
@@ -179,6 +181,19 @@ def _examples() -> Examples:
     yield Call("ada", "approve", Approve(job_id, Digest(bytes(32)), 10, (Used("ada/rows", 1, None),)))
     yield Call("bob", "approve", Approve(job_id, Digest(bytes(32)), 10))
     yield Call("ada", "start", Start(job_id))
+    exact = ProposeJob(JobTerms("sum", "a", orgs[:2], 2, 2, b"{}"), named_terms(exact_options(2)))
+    job_id, zero = (yield Call("ada", "propose-job", exact)), Digest(bytes(32))
+    for method, payload in (
+        ("approve", Approve(job_id, zero, 0)),
+        ("commit", Commit(job_id, 0, zero, EXPONENT_MIN, 0)),
+        ("prepared", Prepared(job_id, 0, job_id, job_id, 2)),
+        ("commit", Commit(job_id, 1, zero, EXPONENT_MIN, 0)),
+    ):
+        for org in orgs[:2]:
+            yield Call(org, method, payload)
+    for index, org in enumerate(orgs[:2]):
+        yield Call(org, "reduced", Reduced(job_id, 1, 0, index, zero))
+    yield Call("ada", "finish", Finish(job_id, 1, job_id, Ending.FINAL))
 
 
 TRAINING = Contract(
@@ -296,6 +311,7 @@ __all__ = [
     "exact_options",
     "is_query",
     "job",
+    "job_ids_beginning",
     "job_ids_of",
     "jobs_in",
     "jobs_of",

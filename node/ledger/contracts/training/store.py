@@ -230,6 +230,12 @@ def job_ids_of(view: View, org: OrgId) -> list[Digest]:
     return [Digest(bytes.fromhex(id_)) for id_ in view.listed(f"of-{org}", None)]
 
 
+def job_ids_beginning(view: View, prefix: str) -> Iterator[Digest]:
+    """The ids that begin with these hex digits, except those of queries."""
+    ids = (Digest(bytes.fromhex(key.removeprefix("job/"))) for key, _ in view.scan(f"job/{prefix}"))
+    return (id_ for id_ in ids if not is_query(view, id_))
+
+
 def jobs_in(view: View, *states: JobState) -> list[JobView]:
     """All jobs that are in one of these states, except queries."""
     keys = [key for key, value in view.scan("job/") if decode(Job, value).state in states]

@@ -226,7 +226,7 @@ def test_queries_are_in_no_list_of_training_jobs(stage):
     world = query(stage)
 
     assert t.newest_jobs(world.jobs, 10) == t.jobs_of(world.jobs, "m0") == t.jobs_in(world.jobs, *State) == []
-    assert t.job_ids_of(world.jobs, "m0") == []
+    assert t.job_ids_of(world.jobs, "m0") == list(t.job_ids_beginning(world.jobs, "")) == []
     assert t.queries_of(world.jobs, "m0") == t.open_queries(world.jobs) == [world.job]
     assert t.queries_of(world.jobs, "outsider") == []
 

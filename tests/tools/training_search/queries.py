@@ -1,0 +1,110 @@
+"""Runs an exact job as a query on the real engines, and checks that no sum ever lacks a participant."""
+
+import json
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from node.base.types import ZERO_DIGEST, OrgId
+from node.core.averaging.sum import Contribution, Integers, Total, limbs
+from node.engine.training.algorithms.interface import Site, State, VetoError
+from node.ledger.contracts import studies
+from node.ledger.contracts.training import ApproveSecure, Ending, JobState, JobView, Phase, TrainingRound
+from tests.tools.exact_sum import LIMBS, MAGNITUDE_MAX, NAME, ExactSum
+from tests.tools.training import TrainingWorld
+from tests.tools.training_search.oracles import require
+from tests.tools.training_search.scenario import ROUNDS, Scenario
+
+COUNT = 20
+RULE = "effective-rows"
+
+
+def numbers_of(job: JobView, org: OrgId, number: int) -> list[int]:
+    """A member's contribution to a round: zeros if it has no rows."""
+    source = random.Random(f"{org} {number}")
+    return [source.randrange(MAGNITUDE_MAX) if job.approval_for(org).rows else 0 for _ in range(COUNT)]
+
+
+class EndingSum(ExactSum):
+    """Sums `numbers_of`, and ends after `ROUNDS` rounds. The recipe's `veto` names a member and a round."""
+
+    async def summarize(self, site: Site) -> bytes:
+        return b""
+
+    async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        if json.loads(self.job.terms.recipe)["veto"] == [site.org, record.training_round]:
+            raise VetoError(RULE)
+        numbers = numbers_of(self.job, site.org, record.training_round)
+        return Integers(limbs.split_balanced(np.array(numbers, dtype=object), LIMBS))
+
+    def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        ending = Ending.FINAL if record.training_round == ROUNDS else None
+        return replace(super().advance(state, record, total, previous), ending=ending)
+
+
+class QueryWorld(TrainingWorld):
+    """A study and one query by m0, which has no data unless it is alone."""
+
+    def __init__(self, folder: Path, scenario: Scenario) -> None:
+        super().__init__(folder, scenario.count)
+        self._recipe = json.dumps({"algorithm": NAME, "count": COUNT, "veto": scenario.veto}).encode()
+
+    async def __aenter__(self) -> "QueryWorld":
+        for member in self.members.values():
+            member.start()
+        analyst, owners = self.orgs[0], tuple(self.orgs[1:] or self.orgs)
+        terms = studies.StudyTerms("test", "tests", owners, (analyst,), (), 1, 1 << 40, b"")
+        study, _ = self.bench.call(analyst, "propose", terms, contract=studies.STUDIES)
+        for org in owners:
+            self.bench.call(org, "approve", studies.Approve(study, ZERO_DIGEST, 100), contract=studies.STUDIES)
+        ask = studies.Ask(study, "test", ROUNDS + 1, self._recipe)
+        self.id, _ = self.bench.call(analyst, "ask", ask, contract=studies.STUDIES)
+        return self
+
+    def approve(self, rows: object = None) -> None:
+        """Approve the query for all participants, with the rows of the study."""
+        for org, member in self.members.items():
+            approval = self.job.approval_for(org)
+            if self.job.aggregation.secure:
+                self.bench.call(org, "approve-secure", ApproveSecure(approval, member.engine.job_keys.create(self.id)))
+            else:
+                self.bench.call(org, "approve", approval)
+        self._tell()
+
+
+def check_rounds(world: TrainingWorld) -> None:
+    """Every sum has all participants, and every closed round has everybody's report."""
+    everybody = set(world.orgs)
+    for record in map(world.record, range(world.job.training_round + 1)):
+        number = record.training_round
+        if record.phase is not Phase.COMMITTING:
+            committed = {commitment.org for commitment in record.commitments}
+            require(set(record.candidates) == committed == everybody, f"the sum of round {number} lacks a participant")
+        if record.phase is Phase.CLOSED:
+            agreed = {report.org for report in record.haves or record.prepared if report.model == record.model}
+            require(agreed == everybody, f"round {number} closed without {sorted(everybody - agreed)}")
+
+
+def check_failure(world: TrainingWorld, scenario: Scenario) -> None:
+    """Only a veto or a restored member fails a query, and a member that vetoes commits nothing."""
+    job = world.job
+    restored = {org for fault in scenario.faults if fault.action == "restore" for org in fault.victims}
+    require(job.state is JobState.FAILED and len(job.left_out) == 1, f"the query failed: {job.reason}")
+    (left,) = job.left_out
+    if left.org not in restored:
+        require(scenario.veto and (left.org, left.why) == (scenario.veto[0], RULE), f"the query failed: {job.reason}")
+    if scenario.veto and job.training_round == scenario.veto[1]:
+        committed = {commitment.org for commitment in world.record(job.training_round).commitments}
+        require(scenario.veto[0] not in committed, "a member committed despite its veto")
+
+
+def check_totals(job: JobView, files: dict[OrgId, bytes]) -> None:
+    """Every member ends with the exact totals over all participants."""
+    expected = [
+        [sum(column) for column in zip(*(numbers_of(job, org, number) for org in job.terms.participants), strict=True)]
+        for number in range(1, ROUNDS + 1)
+    ]
+    for org, file in files.items():
+        require(list(map(json.loads, file.splitlines())) == expected, f"{org} has wrong totals")
