@@ -2,17 +2,17 @@
 
 import pytest
 
-from node.ledger.contracts.training import Aggregation, Phase, Rule
+from node.ledger.contracts.training import Aggregation, Phase, Rule, exact_options
 from tests.tools.training_search.bugs import BUGS
 from tests.tools.training_search.oracles import Violation
 from tests.tools.training_search.run import run
-from tests.tools.training_search.scenario import MAX_UPDATE_BILLIONTHS, Fault, Scenario, draw
+from tests.tools.training_search.scenario import MAX_UPDATE_BILLIONTHS, STAGES, Fault, Scenario, draw
 
 SECURE = Aggregation(secure=True, max_update_billionths=MAX_UPDATE_BILLIONTHS)
 ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, 4, 6, 7])
+@pytest.mark.parametrize("seed", [1, 2, 3, 4, 7, 8])
 def test_jobs_survive_random_faults(seed, tmp_path):
     run(draw(seed), tmp_path)
 
@@ -22,6 +22,30 @@ def test_a_restarted_reducer_does_not_need_a_contributor_that_never_returns(kind
     closing = (1, Phase.CLOSING)
     faults = (Fault(closing, 0, "kill", ("m3",), None), Fault(closing, 0, "kill", ("m0", "m1", "m2"), 1.5))
     run(Scenario(0, kind, 4, 3, aggregation, faults, (), 0.05), tmp_path)
+
+
+def query(count, *faults, veto=None):
+    return Scenario(0, "exact", count, count, exact_options(count).aggregation, faults, (), 0.05, veto)
+
+
+@pytest.mark.parametrize("count", [1, 2, pytest.param(4, marks=pytest.mark.long)])
+def test_a_query_survives_a_restart_in_every_phase(count, tmp_path):
+    faults = (Fault(stage, 0, "kill", (f"m{at % count}",), 1.5) for at, stage in enumerate(STAGES))
+    assert run(query(count, *faults), tmp_path)[f"query done with {count} participants"] == 1
+
+
+def test_a_member_that_restarts_behind_the_ledger_stays_in_a_query(tmp_path):
+    assert run(draw(363), tmp_path)["query done with 2 participants"] == 1
+
+
+def test_a_query_waits_for_a_missing_member_and_ends_with_a_veto(tmp_path):
+    reached = run(query(4, Fault((1, Phase.REDUCING), 0, "kill", ("m2",), 8), veto=("m1", 2)), tmp_path)
+    assert reached["query left: effective-rows"] == 1
+
+
+def test_the_search_notices_an_exact_round_that_a_quorum_closed(tmp_path):
+    with BUGS["a quorum closes an exact round"](), pytest.raises(Violation, match="closed without"):
+        run(query(4), tmp_path)
 
 
 def test_a_reducer_that_signs_false_sums_is_outvoted_and_recorded(tmp_path):

@@ -81,6 +81,9 @@ class RoundPlan:
         if has_left(job, record, self._org):
             # The others serve it nothing of this round.
             return [], []
+        if job.exact and record.phase is Phase.CLOSED:
+            # It closed with this member's report, so its state is stored, and its inputs may be deleted already.
+            return [], []
         if job.exact and (rule := self._reason_to_leave(view)) is not None:
             # Cancelling failed work would forget the failure.
             return list(self.failed), [("leave", Leave(job.id, rule))]

@@ -6,6 +6,7 @@ from node.base.types import Instant, Tick
 from node.core.averaging import (
     AveragingRound,
     BeginWork,
+    CancelWork,
     FetchLeaves,
     FinalState,
     InputStatus,
@@ -18,7 +19,7 @@ from node.core.averaging import (
     WorkFailed,
 )
 from node.core.averaging.round import RESUBMIT_FIRST_MS
-from node.ledger.contracts.training import Ending, Late, Leave, Phase
+from node.ledger.contracts.training import Ending, Late, Leave, Phase, training_round
 from tests.tools.study_bench import STAGES, StudyBench, digest_of
 
 TRAIN = Train(1, digest_of(9))
@@ -73,6 +74,15 @@ def test_a_member_that_cannot_contribute_commits_nothing_and_leaves(result, rule
     story.now_ms += RESUBMIT_FIRST_MS
     assert submitted(story.step(Tick())) == [story.leave(rule)]
     story.world.call("m0", "leave", story.leave(rule).payload)
+
+
+def test_a_restarted_member_does_not_recompute_a_round_that_has_closed():
+    story = Story("closing")
+    world = story.world.by_all(story.world.have())
+
+    effects = story.step(LedgerView(world.job, training_round(world.jobs, world.query, 1)))
+
+    assert effects == [CancelWork(effect.work) for effect in story.first]
 
 
 def test_a_member_that_lost_its_committed_input_leaves():
