@@ -6,6 +6,9 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.km import KaplanMeierProcedure
 from node.analytics.queries.validate import ValidateProcedure
+from node.analytics.queries.crosstab import CrosstabProcedure
+from node.analytics.queries.histogram import HistogramProcedure
+from node.analytics.queries.table1 import Table1Procedure
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure
@@ -14,6 +17,9 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
     "km": KaplanMeierProcedure,
     "validate": ValidateProcedure,
+    "table1": Table1Procedure,
+    "crosstab": CrosstabProcedure,
+    "histogram": HistogramProcedure,
 }
 
 

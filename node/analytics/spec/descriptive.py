@@ -2,8 +2,11 @@
 
 from typing import Literal
 
+from pydantic import Field
+
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.fields import Name
+from node.analytics.spec.plan import COLUMNS_MAX
 
 
 class Count(BaseQuery):
@@ -20,7 +23,7 @@ class Table1(BaseQuery):
     """The characteristics of a cohort."""
 
     kind: Literal["table1"] = "table1"
-    variables: tuple[Name, ...]
+    variables: tuple[Name, ...] = Field(min_length=1, max_length=COLUMNS_MAX)
     by: Name | None = None
 
     @property

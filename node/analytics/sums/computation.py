@@ -64,12 +64,7 @@ class Computation:
         """With `own_cells`, on which all members must agree, each site applies the cell rules to its own rows."""
         self._procedure = procedure
         self._analysis = analysis = procedure.analysis
-        self._own_cells = analysis.is_protected and (
-            own_cells
-            or analysis.plan.per_site_rules
-            or SITE in analysis.query.columns
-            or len(analysis.sites) < MASKING_SITES_MIN
-        )
+        self._sites_are_exposed = own_cells or analysis.plan.per_site_rules or len(analysis.sites) < MASKING_SITES_MIN
         self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(), *procedure.sizes)))
         self._replayed: tuple[Transcript, Sum | _Vetoes | Outcome] | None = None
 
@@ -201,9 +196,11 @@ class Computation:
     def _rounds(self) -> Generator[Sum | _Vetoes, Totals, Result]:
         analysis, procedure = self._analysis, copy.copy(self._procedure)
         cohort = analysis.plan.cohorts.get(analysis.query.cohort)
-        first = _Vetoes(self._own_cells, is_tally_only=analysis.is_protected and bool(cohort and cohort.where))
+        own_cells = analysis.is_protected and (self._sites_are_exposed or SITE in analysis.query.columns)
+        first = _Vetoes(own_cells, is_tally_only=analysis.is_protected and bool(cohort and cohort.where))
         sites = self._sites_with_rows((yield first))
-        procedure.own_cells = analysis.is_protected and (self._own_cells or sites < MASKING_SITES_MIN)
+        procedure.sites_are_exposed = analysis.is_protected and (self._sites_are_exposed or sites < MASKING_SITES_MIN)
+        procedure.own_cells = own_cells or procedure.sites_are_exposed
         if first != (second := _Vetoes(procedure.own_cells)):
             self._sites_with_rows((yield second))
 

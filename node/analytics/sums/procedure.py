@@ -70,6 +70,8 @@ class Procedure(ABC):
         self.analysis = analysis
         self.own_cells = False
         """Whether each site applies the rules on the sum to its own rows. It is set before `steps` is called."""
+        self.sites_are_exposed = False
+        """Whether that holds for another reason than the query's use of `site`, so that even pooled sums need it."""
 
     @property
     @abstractmethod

@@ -1,0 +1,86 @@
+"""The counts between a numeric column's cut points."""
+
+import shlex
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, InconsistentSumsError
+from node.analytics.queries.suppression import Counts, Flags, add_up, choose_merged, choose_removed_edges, units
+from node.analytics.queries.tables import CELLS_MAX, unit_name
+from node.analytics.spec.descriptive import Histogram
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts, flags
+
+
+class HistogramProcedure(Procedure):
+    """Merges small groups, and small bins with their neighbours.
+
+    All groups get the same bins. Otherwise the overall histogram minus one group's would show another's small bins.
+    """
+
+    def __init__(self, analysis: Analysis) -> None:
+        super().__init__(analysis)
+        assert isinstance(analysis.query, Histogram)
+        self._query = query = analysis.query
+        self._cuts = analysis.numeric(query.column).cuts
+        if not self._cuts:
+            example = shlex.quote(f"{query.column}=FROM:TO:STEP")
+            raise AnalyticsError(f"Column {query.column} has no cut points. Run: lepton study amend --cuts {example}")
+        self._groups = ("all",) if query.by is None else analysis.levels(query.by)
+        self._cells = (len(self._cuts) + 1) * len(self._groups)
+        if self._cells > CELLS_MAX:
+            raise AnalyticsError(f"The histogram has more than {CELLS_MAX:,} bins. Use fewer groups or cut points.")
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        return Size(counts=self._cells), Size(flags=len(self._groups) + len(self._cuts))
+
+    @property
+    def sums_max(self) -> int:
+        return 2
+
+    def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        """A site's small bins are merged, so they need no veto."""
+
+    def steps(self) -> Steps[Result]:
+        if self.own_cells:
+            merges = yield from flags(self.sizes[1].flags, lambda frame: self._choose_merges(self._count(frame)))
+            shape = self._merge(np.zeros((len(self._cuts) + 1, len(self._groups)), np.int64), merges).shape
+            flat = yield from counts(shape[0] * shape[1], lambda frame: self._merge(self._count(frame), merges).ravel())
+            table = flat.reshape(shape)
+        else:
+            flat = yield from counts(self._cells, lambda frame: self._count(frame).ravel())
+            cells = flat.reshape(-1, len(self._groups))
+            merges = self._choose_merges(cells)
+            table = self._merge(cells, merges)
+        if not table.any():
+            raise InconsistentSumsError
+        merged_groups, removed = np.split(merges, [len(self._groups)])
+        return {
+            "column": self._query.column,
+            "by": self._query.by,
+            "cuts": [cut for cut, is_removed in zip(self._cuts, removed, strict=True) if not is_removed],
+            "groups": [
+                {"name": unit_name(self._groups, unit), "counts": bins.tolist()}
+                for unit, bins in zip(units(merged_groups), table.T, strict=True)
+                if bins.any()
+            ],
+            "merged": bool(merges.any()),
+        }
+
+    def _count(self, frame: Frame) -> Counts:
+        bins = np.searchsorted(self._cuts, frame.numbers[self._query.column], side="right")
+        cells = bins if self._query.by is None else bins * len(self._groups) + frame.codes[self._query.by]
+        return np.bincount(cells, minlength=self._cells).reshape(-1, len(self._groups))
+
+    def _choose_merges(self, cells: Counts) -> Flags:
+        """A flag for each merged group, and then for each removed cut point."""
+        groups = choose_merged(cells.sum(axis=0), self.analysis.k)
+        table = add_up(cells, [[at] for at in range(len(cells))], units(groups))
+        return np.concatenate([groups, choose_removed_edges(table, self.analysis.k)])
+
+    def _merge(self, cells: Counts, merges: Flags) -> Counts:
+        groups, removed = np.split(merges, [len(self._groups)])
+        bins = np.split(np.arange(len(cells)), np.flatnonzero(~removed) + 1)
+        return add_up(cells, [unit.tolist() for unit in bins], units(groups))

@@ -1,0 +1,119 @@
+"""The mean, standard deviation and quartiles of numeric columns, for many groups in the same rounds."""
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError, InconsistentSumsError
+from node.analytics.queries import quantiles
+from node.analytics.queries.quantiles import Grid, RankSearch, Request, has_rows_on_each_side, type7_ranks
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Size, Steps, Sum, counts, reals
+from node.analytics.sums.words import REAL_PRECISE_MIN
+
+QUARTILES: Final = {"q1": 0.25, "median": 0.5, "q3": 0.75}
+STATISTICS: Final = ("mean", "sd", *QUARTILES)
+SUMS_MAX: Final = 2 + quantiles.ROUNDS_MAX
+SERIES_MAX: Final = 1000
+_PROBES_PER_SERIES: Final = 512
+_PROBES_MAX: Final = 24 * SERIES_MAX
+_FIRST_PROBES: Final = 3
+
+Summary = dict[str, float | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """The values of one column in one group."""
+
+    column: str
+    grid: Grid
+    rows: int
+    """The pooled number of values, which is at least k."""
+    has_many_zeros: bool
+    values: Callable[[Frame], NDArray[np.float64]]
+
+
+def summary_sizes(series: int) -> tuple[Size, ...]:
+    """The sizes of the sums of `summarize`, for at most this many series."""
+    probes = min(_PROBES_PER_SERIES * series, _PROBES_MAX)
+    return Size(counts=_FIRST_PROBES * series, reals=2 * series), Size(counts=probes)
+
+
+def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summary]]:
+    """The `STATISTICS` of each series. A quantile is None unless it has k rows on each side."""
+    if not series:
+        return []
+    sums = yield from reals(len(series), lambda frame: [one.values(frame).sum() for one in series])
+    centres = [total / one.rows for one, total in zip(series, sums.tolist(), strict=True)]
+    first = [_first_request(analysis, one, centre) for one, centre in zip(series, centres, strict=True)]
+
+    def deviations(frame: Frame) -> tuple[list[int], list[tuple[float, float]]]:
+        centred = (one.values(frame) - centre for one, centre in zip(series, centres, strict=True))
+        return _answer(series, first, frame), [(values.sum(), (values * values).sum()) for values in centred]
+
+    totals = yield Sum(Size(counts=sum(request.size for request in first), reals=2 * len(series)), deviations)
+    summaries: list[Summary] = []
+    searches = []
+    extremes = (analysis.k + 1) // 2 if analysis.is_protected else 0
+    for one, centre, (shift, squares) in zip(series, centres, totals.reals.reshape(-1, 2).tolist(), strict=True):
+        mean, squares = centre + shift / one.rows, _centred_squares(one, centre, shift, squares)
+        summaries.append({"mean": mean, "sd": math.sqrt(squares / (one.rows - 1)) if one.rows > 1 else None})
+        ranks = [rank for p in _quartiles(analysis, one).values() for rank in type7_ranks(one.rows, p)[:2]]
+        searches.append(RankSearch(one.grid, one.rows, ranks, mean, math.sqrt(squares / one.rows), extremes))
+    _record(searches, first, totals.counts)
+    yield from _search(series, searches)
+    for one, summary, search in zip(series, summaries, searches, strict=True):
+        summary |= dict.fromkeys(QUARTILES) | {name: search.quantile(p) for name, p in _quartiles(analysis, one).items()}
+    return summaries
+
+
+def _quartiles(analysis: Analysis, series: Series) -> dict[str, float]:
+    k = analysis.k if analysis.is_protected else 0
+    return {name: p for name, p in QUARTILES.items() if has_rows_on_each_side(series.rows, p, k)}
+
+
+def _first_request(analysis: Analysis, series: Series, centre: float) -> Request:
+    """The probes that need no SD. A binary search would take many rounds to find a quartile among tied zeros."""
+    if not _quartiles(analysis, series):
+        return Request()
+    mean = int(series.grid.steps([centre])[0])
+    return Request(sorted({mean, 0, 1} if series.has_many_zeros else {mean}))
+
+
+def _centred_squares(series: Series, centre: float, shift: float, squares: float) -> float:
+    """The corrected two-pass sum of squares (Chan, Golub and LeVeque 1983), which is zero for equal values."""
+    if 0 < squares < REAL_PRECISE_MIN and abs(centre) < 1e-6:
+        raise AnalyticsError(f"The values of {series.column} are too small to sum. Record them in smaller units.")
+    corrected = squares - shift * shift / series.rows
+    if abs(corrected) <= 1e-12 * squares + 1e-9 * REAL_PRECISE_MIN:
+        return 0.0
+    if corrected < 0:
+        raise InconsistentSumsError
+    return corrected
+
+
+def _search(series: Sequence[Series], searches: Sequence[RankSearch]) -> Steps[None]:
+    limit = min(_PROBES_PER_SERIES, _PROBES_MAX // len(series))
+    while True:
+        requests = [search.request(limit) for search in searches]
+        if not (size := sum(request.size for request in requests)):
+            return
+        _record(searches, requests, (yield from counts(size, partial(_answer, series, requests))))
+
+
+def _answer(series: Sequence[Series], requests: Sequence[Request], frame: Frame) -> list[int]:
+    asked = [(one, request) for one, request in zip(series, requests, strict=True) if request.size]
+    return [count for one, request in asked for count in request.answer(one.grid.steps(one.values(frame)))]
+
+
+def _record(searches: Sequence[RankSearch], requests: Sequence[Request], totals: NDArray[np.int64]) -> None:
+    parts = np.split(totals, np.cumsum([request.size for request in requests])[:-1])
+    for search, request, part in zip(searches, requests, parts, strict=True):
+        search.record(request, part.tolist())

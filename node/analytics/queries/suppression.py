@@ -1,0 +1,137 @@
+"""Chooses which cells of a table to merge or hide, so that no count from 1 to k - 1 can be derived from the rest.
+
+The margins count as known, since another query returns them. So a table is always a coarsening of its margins' own
+tables. Each choice is a set of flags, and raising more flags never exposes a cell. So sites can each choose for their
+own rows, and use the union.
+"""
+
+from dataclasses import dataclass
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.queries.rules import is_small
+
+Counts: TypeAlias = NDArray[np.int64]
+Flags: TypeAlias = NDArray[np.bool_]
+Units: TypeAlias = list[list[int]]
+"""The rows or columns of a printed table, each as the indices of the levels that it adds up."""
+
+
+@dataclass(frozen=True, slots=True)
+class Pattern:
+    """The merged rows become one row, and likewise the columns. Cells in both a hidden row and column are hidden."""
+
+    merged_rows: Flags
+    merged_columns: Flags
+    hidden_rows: Flags
+    hidden_columns: Flags
+    is_withheld: bool
+    """Whether even the table's total is hidden."""
+
+    def flags(self) -> Flags:
+        """All flags in one vector."""
+        parts = self.merged_rows, self.merged_columns, self.hidden_rows, self.hidden_columns
+        return np.concatenate([*parts, np.array([self.is_withheld])])
+
+    @classmethod
+    def from_flags(cls, flags: Flags, rows: int, columns: int) -> "Pattern":
+        """Invert `flags`."""
+        merged_rows, merged_columns, hidden_rows, hidden_columns, last = np.split(
+            flags, np.cumsum([rows, columns, rows, columns])
+        )
+        return cls(merged_rows, merged_columns, hidden_rows, hidden_columns, bool(last[0]))
+
+    def hidden(self) -> Flags:
+        """Which cells of the merged table are hidden."""
+        rows = [self.hidden_rows[unit].any() for unit in units(self.merged_rows)]
+        columns = [self.hidden_columns[unit].any() for unit in units(self.merged_columns)]
+        return np.outer(rows, columns)
+
+
+def choose_merged(totals: Counts, k: int, merged: Flags | None = None) -> Flags:
+    """The levels to merge: those in `merged`, the small ones, and the next smallest if their sum is still small."""
+    merged = is_small(totals, k) if merged is None else merged | is_small(totals, k)
+    if is_small(totals[merged].sum(), k):
+        merged |= _smallest(totals, ~merged)
+    return merged
+
+
+def choose_pattern(cells: Counts, merged_rows: Flags, merged_columns: Flags, total: int, k: int) -> Pattern:
+    """Hide a block that contains all small cells, and in which no row or column has a small sum.
+
+    Given those sums, each small cell could also be k or more (the Fréchet bounds). The transposed table gets the same
+    block, so asking for both shows nothing more. `cells` may be lower bounds that are zero only for an empty cell.
+    """
+    table = add_up(cells, units(merged_rows), units(merged_columns))
+    small = is_small(table, k)
+    rows, columns = small.any(axis=1), small.any(axis=0)
+    while True:
+        more_rows, more_columns = _complement(table.T, columns, rows, k), _complement(table, rows, columns, k)
+        if not more_rows.any() and not more_columns.any():
+            break
+        rows, columns = rows | more_rows, columns | more_columns
+    hidden = _spread(rows, merged_rows), _spread(columns, merged_columns)
+    return Pattern(merged_rows, merged_columns, *hidden, is_withheld=bool(is_small(total, k)))
+
+
+def choose_removed_edges(cells: Counts, k: int) -> Flags:
+    """Which edges between a histogram's bins (the rows) to remove. All groups (the columns) share the rest."""
+    removed = np.zeros(len(cells) - 1, np.bool_)
+    for table in cells.sum(axis=1, keepdims=True), cells:
+        kept = np.flatnonzero(~removed)
+        removed[kept] = _merge_bins(np.add.reduceat(table, [0, *(kept + 1)]), k)
+    return removed
+
+
+def units(merged: Flags) -> Units:
+    """Each level on its own, and then the merged ones together."""
+    single: Units = [[at] for at in np.flatnonzero(~merged).tolist()]
+    return [*single, np.flatnonzero(merged).tolist()] if merged.any() else single
+
+
+def add_up(cells: Counts, rows: Units, columns: Units) -> Counts:
+    """The table with these rows and columns."""
+    by_row = np.array([cells[unit].sum(axis=0) for unit in rows])
+    return np.array([by_row[:, unit].sum(axis=1) for unit in columns]).T
+
+
+def _smallest(counts: Counts, eligible: Flags) -> Flags:
+    """A flag for the smallest eligible count above zero, if there is one."""
+    chosen, candidates = np.zeros(counts.size, np.bool_), np.flatnonzero(eligible & (counts > 0))
+    if candidates.size:
+        chosen[candidates[counts[candidates].argmin()]] = True
+    return chosen
+
+
+def _complement(table: Counts, rows: Flags, columns: Flags, k: int) -> Flags:
+    """One more column for the block, if one of its rows has a small sum."""
+    short = rows & is_small(table[:, columns].sum(axis=1), k)
+    helped = (table[short] > 0).sum(axis=0) * ~columns
+    return _smallest(table[short].sum(axis=0), ~columns & (helped == helped.max()))
+
+
+def _spread(flags: Flags, merged: Flags) -> Flags:
+    """Give each level the flag of its unit."""
+    spread = np.full(merged.size, flags[-1])
+    spread[~merged] = flags[: np.count_nonzero(~merged)]
+    return spread
+
+
+def _merge_bins(table: Counts, k: int) -> Flags:
+    removed = np.zeros(len(table) - 1, np.bool_)
+    # A small bin takes in the empty ones beside it. Otherwise its edge would locate a minimum or a maximum.
+    filled = [-1, *np.flatnonzero(table.any(axis=1)).tolist(), len(table)]
+    for before, at, after in zip(filled, filled[1:], filled[2:], strict=False):
+        if is_small(table[at], k).any():
+            removed[before + 1 : after - 1] = True
+    start = 0
+    for at in range(len(removed)):
+        removed[at] |= is_small(table[start : at + 1].sum(axis=0), k).any()
+        start = start if removed[at] else at + 1
+    for at in reversed(np.flatnonzero(~removed).tolist()):
+        if not is_small(table[at + 1 :].sum(axis=0), k).any():
+            break
+        removed[at] = True
+    return removed
