@@ -10,7 +10,7 @@ from node.analytics.queries.tables import CELLS_MAX, unit_name
 from node.analytics.spec.descriptive import Histogram
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts, flags
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts
 
 
 class HistogramProcedure(Procedure):
@@ -34,7 +34,7 @@ class HistogramProcedure(Procedure):
 
     @property
     def sizes(self) -> tuple[Size, ...]:
-        return Size(counts=self._cells), Size(flags=len(self._groups) + len(self._cuts))
+        return Size(counts=self._cells), Size(counts=len(self._cuts) + 1, flags=len(self._groups) + len(self._cuts))
 
     @property
     def sums_max(self) -> int:
@@ -45,7 +45,7 @@ class HistogramProcedure(Procedure):
 
     def steps(self) -> Steps[Result]:
         if self.own_cells:
-            merges = yield from flags(self.sizes[1].flags, lambda frame: self._choose_merges(self._count(frame)))
+            merges = yield from self._unite_merges()
             shape = self._merge(np.zeros((len(self._cuts) + 1, len(self._groups)), np.int64), merges).shape
             flat = yield from counts(shape[0] * shape[1], lambda frame: self._merge(self._count(frame), merges).ravel())
             table = flat.reshape(shape)
@@ -68,6 +68,18 @@ class HistogramProcedure(Procedure):
             ],
             "merged": bool(merges.any()),
         }
+
+    def _unite_merges(self) -> Steps[Flags]:
+        """What any site merges for its own rows, and the bins that the overall histogram would merge."""
+        share = 0 if self.sites_are_exposed else 1
+        totals = yield Sum(
+            self.sizes[1],
+            lambda frame: (share * self._count(frame).sum(axis=1), ()),
+            lambda frame: self._choose_merges(self._count(frame)),
+        )
+        merges = totals.flags
+        merges[len(self._groups) :] |= choose_removed_edges(totals.counts[:, None], self.analysis.k)
+        return merges
 
     def _count(self, frame: Frame) -> Counts:
         bins = np.searchsorted(self._cuts, frame.numbers[self._query.column], side="right")

@@ -6,8 +6,9 @@ Every participant's daemon sees those counts, so the probes must not locate the 
   about 1.7 SD from the mean. It never follows an outlier.
 - While a bracket may contain an extreme value, that side gets only the probes of a binary search, at multiples of
   powers of two. So the interval in which an extreme value is located is about as wide as its distance from the nearest
-  printed quantile, in steps of the grid. The only other probes are at the mean, and at zero if k rows are zero.
-- A bracket is divided finely, which saves rounds, once it is free of extreme values or under 1/32 of the IQR wide.
+  wanted value, in steps of the grid. The only other probes are at the mean, and at zero if k rows are zero.
+- A bracket is divided finely, which saves rounds, once it is free of extreme values or narrow: under 1/32 of the IQR,
+  or under 1/4096 of both the SD and its own values.
 """
 
 import math
@@ -24,7 +25,8 @@ from node.analytics.errors import InconsistentSumsError
 
 ROUNDS_MAX: Final = 64
 """Each round settles at least one bit of every order statistic."""
-_NARROW: Final = 1 / 32
+_NARROW_IQR: Final = 1 / 32
+_NARROW_SD: Final = 1 / 4096
 _HALF_BITS: Final = 32
 _STEP_MAX: Final = 2.0**62
 
@@ -102,7 +104,7 @@ class RankSearch:
 
     def __init__(self, grid: Grid, rows: int, ranks: Iterable[int], mean: float, sd: float, extremes: int) -> None:
         """`sd` divides by `rows`. `extremes` is the number of values at each end that count as extreme."""
-        self._grid, self._rows, self._extremes = grid, rows, extremes
+        self._grid, self._rows, self._sd, self._extremes = grid, rows, sd, extremes
         self._brackets = {}
         rounding = 1e-6 * sd + 1e-11 * abs(mean)
         for rank in ranks:
@@ -132,7 +134,9 @@ class RankSearch:
         below, halves = totals[: len(request.probes)], totals[len(request.probes) :]
         if [*below, self._rows] != sorted([*below, self._rows]):
             raise InconsistentSumsError
-        offsets = {single: (halves[2 * at] << _HALF_BITS) + halves[2 * at + 1] for at, single in enumerate(request.singles)}
+        offsets = {
+            single: (halves[2 * at] << _HALF_BITS) + halves[2 * at + 1] for at, single in enumerate(request.singles)
+        }
         for rank, old in self._brackets.items():
             new, at = old, bisect_right(below, rank)
             if (offset := offsets.get((old.low, old.high))) is not None:
@@ -166,7 +170,8 @@ class RankSearch:
     def _is_narrow(self, bracket: _Bracket) -> bool:
         value, brackets = self._grid.value, self._brackets.values()
         spread = value(max(other.low for other in brackets)) - value(min(other.high for other in brackets))
-        return value(bracket.high) - value(bracket.low) <= _NARROW * spread
+        low, high = value(bracket.low), value(bracket.high)
+        return high - low <= max(_NARROW_IQR * spread, _NARROW_SD * min(self._sd, abs(low)))
 
 
 def _roundest(low: int, high: int) -> int:

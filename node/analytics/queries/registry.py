@@ -4,11 +4,11 @@ from collections.abc import Callable, Mapping
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.count import CountProcedure
-from node.analytics.queries.km import KaplanMeierProcedure
-from node.analytics.queries.validate import ValidateProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
 from node.analytics.queries.histogram import HistogramProcedure
+from node.analytics.queries.km import KaplanMeierProcedure
 from node.analytics.queries.table1 import Table1Procedure
+from node.analytics.queries.validate import ValidateProcedure
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure

@@ -70,7 +70,9 @@ def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summar
     _record(searches, first, totals.counts)
     yield from _search(series, searches)
     for one, summary, search in zip(series, summaries, searches, strict=True):
-        summary |= dict.fromkeys(QUARTILES) | {name: search.quantile(p) for name, p in _quartiles(analysis, one).items()}
+        summary |= dict.fromkeys(QUARTILES) | {
+            name: search.quantile(p) for name, p in _quartiles(analysis, one).items()
+        }
     return summaries
 
 

@@ -106,8 +106,9 @@ def _smallest(counts: Counts, eligible: Flags) -> Flags:
 
 
 def _complement(table: Counts, rows: Flags, columns: Flags, k: int) -> Flags:
-    """One more column for the block, if one of its rows has a small sum."""
-    short = rows & is_small(table[:, columns].sum(axis=1), k)
+    """One more column for the block, if one of its rows has a small sum, or only one cell that isn't empty."""
+    block = table[:, columns]
+    short = rows & (is_small(block.sum(axis=1), k) | (np.count_nonzero(block, axis=1) == 1))
     helped = (table[short] > 0).sum(axis=0) * ~columns
     return _smallest(table[short].sum(axis=0), ~columns & (helped == helped.max()))
 

@@ -17,7 +17,16 @@ import numpy as np
 
 from node.analytics.errors import AnalyticsError, InconsistentSumsError
 from node.analytics.queries.rules import is_small
-from node.analytics.queries.suppression import Counts, Flags, Pattern, Units, add_up, choose_merged, choose_pattern, units
+from node.analytics.queries.suppression import (
+    Counts,
+    Flags,
+    Pattern,
+    Units,
+    add_up,
+    choose_merged,
+    choose_pattern,
+    units,
+)
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Size, Steps, counts, flags
 

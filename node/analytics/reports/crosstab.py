@@ -13,7 +13,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.procedure import Result
 
 EXPECTED_MIN: Final = 5
-_FISHER_TERMS_MAX: Final = 1_000_000
+_FISHER_TERMS_MAX: Final = 2_000_000
 _FISHER_TIE: Final = 1e-7
 """As in R, a table counts as equally likely within this relative error."""
 
@@ -44,7 +44,7 @@ def report(result: Result, analysis: Analysis) -> Report:
         if chi_square["expected_min"] < EXPECTED_MIN:
             advice = "Use Fisher's test." if fisher else "Combine levels."
             warnings.append(f"An expected count is below {EXPECTED_MIN}, so chi-square may be inaccurate. {advice}")
-    json = {**result, "chi_square": chi_square, "fisher": fisher}
+    json = {**result, "chi_square": chi_square, "fisher": fisher, "tests_merge_suppressed": is_hidden}
     table = Table(title, header, tuple(rows))
     return Report(f"Crosstab of {title}", (table,), _facts(chi_square, fisher), tuple(warnings), json=json)
 

@@ -1,9 +1,10 @@
 """The report of a Table 1. Percentages and SMDs follow from the printed numbers, so they reveal no hidden one."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
-from node.analytics.queries.rules import is_small
+from node.analytics.data.choices import option
 from node.analytics.reports.descriptive import HIDDEN, collapse, count_or_hidden, hidden_note, merged_note
 from node.analytics.reports.numbers import BLANK, MISSING, count_cell, fixed, number, percent, plain, text_cell
 from node.analytics.reports.report import Cell, Report, Table
@@ -42,7 +43,10 @@ def _complete(variable: Entry) -> Entry:
     groups = variable["groups"]
     if variable["type"] == "numeric":
         is_known = all(group["sd"] is not None for group in groups)
-        return {**variable, "smd": numeric_smd([(group["mean"], group["sd"]) for group in groups]) if is_known else None}
+        return {
+            **variable,
+            "smd": numeric_smd([(group["mean"], group["sd"]) for group in groups]) if is_known else None,
+        }
 
     def with_percentages(entry: Entry) -> Entry:
         shares = [None if count is None or not entry["n"] else 100 * count / entry["n"] for count in entry["counts"]]
@@ -52,13 +56,23 @@ def _complete(variable: Entry) -> Entry:
     if all(group["n"] for group in groups):
         levels = [list(level) for level in zip(*(group["counts"] for group in groups), strict=True)]
         smd = categorical_smd(list(zip(*collapse(levels, [group["n"] for group in groups]), strict=True)))
+    # Treating the hidden levels as one can only lower the SMD.
+    smds = {"smd": None, "smd_min": smd} if any(None in group["counts"] for group in groups) else {"smd": smd}
     overall = with_percentages(variable["overall"])
-    return {**variable, "overall": overall, "groups": list(map(with_percentages, groups)), "smd": smd}
+    return {**variable, "overall": overall, "groups": list(map(with_percentages, groups)), **smds}
+
+
+def _smd(variable: Entry) -> Cell:
+    if variable.get("smd_min") is not None:
+        return text_cell(f">{fixed(variable['smd_min'], 3)}")
+    if "smd_min" in variable or any(group["n"] != 0 and group.get("mean", 0) is None for group in variable["groups"]):
+        return HIDDEN
+    return Cell(variable["smd"], fixed(variable["smd"], 3))
 
 
 def _rows(variable: Entry, analysis: Analysis) -> Iterator[Row]:
     name, entries = variable["name"], [variable["overall"], *variable["groups"]]
-    smd = Cell(variable["smd"], fixed(variable["smd"], 3))
+    smd = _smd(variable)
 
     def row(label: str, cell: Callable[[Entry], Cell], last: Cell = BLANK) -> Row:
         return (text_cell(label), *(Cell(None, MISSING) if entry["n"] == 0 else cell(entry) for entry in entries), last)
@@ -71,7 +85,7 @@ def _rows(variable: Entry, analysis: Analysis) -> Iterator[Row]:
     else:
         yield (text_cell(f"{name}, n (%)"), *(BLANK for _ in entries), smd)
         for at, level in enumerate(variable["levels"]):
-            yield row(f"  {level}", lambda entry, at=at: _level(entry["counts"][at], entry["n"]))  # type: ignore[misc]
+            yield row(f"  {level}", partial(_level, at))
     if variable["overall"]["missing"] != 0:
         yield (text_cell("  missing"), *(count_or_hidden(entry["missing"]) for entry in entries), BLANK)
 
@@ -97,11 +111,14 @@ def _median(entry: Entry, text: Callable[[float], str]) -> Cell:
     if entry["median"] is None:
         return HIDDEN
     return text_cell(
-        "{} [{}, {}]".format(*(HIDDEN.text if entry[key] is None else text(entry[key]) for key in ("median", "q1", "q3")))
+        "{} [{}, {}]".format(
+            *(HIDDEN.text if entry[key] is None else text(entry[key]) for key in ("median", "q1", "q3"))
+        )
     )
 
 
-def _level(count: int | None, rows: int) -> Cell:
+def _level(at: int, entry: Entry) -> Cell:
+    count, rows = entry["counts"][at], entry["n"]
     return HIDDEN if count is None else text_cell(f"{count:,} ({percent(count / rows)})")
 
 
@@ -113,10 +130,9 @@ def _warnings(result: Result, variables: list[Entry], table: Table, analysis: An
     for variable in variables:
         name, groups, missing = variable["name"], variable["groups"], variable["overall"]["missing"]
         if groups and missing and all(group["n"] is None for group in groups) and result["by"] != SITE:
-            cause = "its" if is_small(missing, analysis.k) else "a site's"
             yield (
-                f"{name} is not shown by group, which could reveal the groups of {cause} few rows with or without a "
-                "value. Their owner can drop these rows from the study: see `lepton study approve --help`."
+                f"{name} is not shown by group, which could reveal the groups of a few rows with or without a "
+                f"value. Their owners can approve the study again with {option('--drop-incomplete', name)}."
             )
-        elif variable["smd"] is not None and any(None in group.get("counts", ()) for group in groups):
-            yield f"The SMD of {name} treats its suppressed levels as one."
+    if any(variable.get("smd_min") is not None for variable in variables):
+        yield "An SMD with > is a lower bound: it treats the suppressed levels as one."

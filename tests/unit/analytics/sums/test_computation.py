@@ -1,0 +1,192 @@
+import hashlib
+import os
+import subprocess
+import sys
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from node.analytics.errors import AnalyticsError, Blocked, Rule
+from node.analytics.queries.count import CountProcedure
+from node.analytics.queries.local import run_locally, run_rounds
+from node.analytics.queries.registry import computation_for
+from node.analytics.reports.build import build_report
+from node.analytics.reports.output import as_text
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.plan import Cohort, NumericColumn, Plan
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.computation import Computation
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import counts
+from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, read_outcome
+from tests.tools.descriptive import Study, run_federated, trial
+
+PLAN = Plan(columns={"x": NumericColumn()}, cohorts={"all": Cohort(), "old": Cohort(where=("x > 90",))})
+COUNT = Analysis(PLAN, Count(), ("a", "b", "c"))
+QUERIES = [
+    Table1(variables=("stage", "cost"), by="sex"),
+    Table1(variables=("sex", "age"), by="site"),
+    Crosstab(row="arm", column="sex"),
+    Histogram(column="age", by="site"),
+]
+GOLDEN = "27ab8229d6c2922a5ac6cd02e09fcf24bd677ed8c96936c919304503d2011a44"
+
+
+def frames(*rows):
+    return [Frame(count, {}, {}, excluded=7) for count in rows]
+
+
+def digest_of_states():
+    """The values are multiples of 1/4, so the sites' first sums are the same on every CPU too."""
+    study = Study(trial(), cuts=range(30, 80, 5))
+    return hashlib.sha256(b"".join(file for query in QUERIES for file in study.run(query).files)).hexdigest()
+
+
+def test_count_takes_two_rounds_for_any_number_of_rows():
+    run = run_federated(COUNT, frames(5, 900_000_000, 2**21))
+
+    assert len(run.files) == 2
+    assert read_outcome(run.files[-1]) == Answered(
+        {"kind": "count", "rows": 902_097_157, "excluded": 21, "sites": ["a", "b", "c"], "cohort": "all"}
+    )
+
+
+def test_a_veto_shows_neither_the_site_nor_their_number():
+    runs = [run_federated(COUNT, frames(*rows)) for rows in [(1, 9, 9), (9, 9, 4), (2, 3, 4), (0, 0, 0)]]
+
+    assert all(run.files == runs[0].files for run in runs)
+    assert (len(runs[0].files), runs[0].outcome.rule) == (1, Rule.COHORT_SIZE)
+
+
+def test_an_empty_and_a_small_filtered_cohort_give_the_same_sums():
+    def sums(*rows):
+        seen = []
+        run_federated(replace(COUNT, query=Count(cohort="old")), frames(*rows), lambda _, total: seen.append(total))
+        return np.array(seen).tolist()
+
+    assert sums(0, 0, 0) == sums(0, 1, 0)
+
+
+def test_a_small_filtered_cohort_is_vetoed_before_any_count():
+    run = run_federated(replace(COUNT, query=Count(cohort="old")), frames(9, 1, 9))
+
+    assert run.outcome.rule == Rule.COHORT_SIZE
+    assert [totals.counts.tolist() for totals in run.totals] == [[2]]
+
+
+def test_the_callers_veto_is_a_flag_first_and_an_error_later():
+    computation = computation_for(COUNT)
+    start, (frame,) = computation.initial(), frames(9)
+    passed = computation.advance(start, 3 * computation.contribute(start, frame, b"a"))
+
+    vetoed = computation.advance(start, computation.contribute(start, frame, b"a", veto=Rule.COHORT_DIFFERENCE))
+
+    assert vetoed.rule == Rule.COHORT_DIFFERENCE
+    with pytest.raises(Blocked):
+        computation.contribute(passed, frame, b"a", veto=Rule.COHORT_DIFFERENCE)
+
+
+class OwnCells(CountProcedure):
+    def check_site(self, frame, *, own_cells):
+        if own_cells:
+            raise Blocked(Rule.CELL_SIZE, "private detail")
+
+
+@pytest.mark.parametrize(
+    ("analysis", "rows", "asked"),
+    [
+        (COUNT, (9, 0, 9), False),
+        (COUNT, (9, 9, 9), True),
+        (replace(COUNT, sites=("a", "b")), (9, 9), False),
+        (replace(COUNT, plan=PLAN.model_copy(update={"per_site_rules": True})), (9, 9, 9), False),
+        (replace(COUNT, query=Table1(variables=("site",))), (9, 9, 9), False),
+    ],
+)
+def test_sites_check_their_own_cells_when_masks_do_not_hide_them(analysis, rows, asked):
+    outcome = run_rounds(Computation(OwnCells(analysis), own_cells=asked), frames(*rows))
+
+    assert outcome.rule == Rule.CELL_SIZE
+    assert "private" not in outcome.message
+    assert isinstance(run_rounds(Computation(OwnCells(COUNT)), frames(9, 9, 9)), Answered)
+
+
+def test_own_rows_need_no_minimum():
+    assert run_locally(COUNT, frames(1), rules=False)["rows"] == 1
+
+
+def test_a_procedure_that_does_not_end_is_withheld():
+    class Endless(CountProcedure):
+        def steps(self):
+            while True:
+                yield from counts(0, lambda frame: [])
+
+    assert run_rounds(Computation(Endless(COUNT)), frames(9, 9, 9)).rule == INCONSISTENT
+
+
+def test_a_negative_count_is_withheld():
+    def tamper(at, total):
+        total[0] -= 100 * at
+
+    assert run_federated(COUNT, frames(9, 9, 9), tamper).outcome.rule == INCONSISTENT
+
+
+@pytest.mark.parametrize("sites", [2, 3])
+@pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.kind)
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+def test_false_sums_end_in_an_outcome_that_prints(query, sites, seeds):
+    study = Study(trial(120), sites, resolution=0.25, cuts=range(30, 80, 5))
+    for seed in seeds:
+        random = np.random.default_rng(seed)
+        start, size = random.integers(1, 6 if query.kind == "table1" else 2), random.choice([1, 3, 100, 1 << 21])
+
+        def tamper(at, total, random=random, start=start, size=size):
+            if at >= start:
+                total[random.choice(np.flatnonzero(total).tolist() or [0], 2)] += random.integers(-size, size + 1, 2)
+
+        outcome = study.run(query, tamper).outcome
+
+        assert isinstance(outcome, Withheld) or as_text(build_report(outcome.result, study.analysis(query)))
+
+
+def test_states_are_parsed_strictly():
+    study = Study(trial())
+    computation, files = computation_for(study.analysis(QUERIES[0])), study.run(QUERIES[0]).files
+    running, tag = files[2], b"lepton query outcome 1\n"
+    assert [computation.encode(computation.open(file)) for file in files] == files
+
+    for damaged in [
+        b"",
+        running[:-1],
+        running + b"\0",
+        running + bytes(12),
+        running[:-8] + np.float64("nan").tobytes(),
+        files[-1] + b" ",
+        tag + b'{"result":{"rows":NaN}}',
+        tag + b'{"result":[]}',
+        tag + b'{"rule":"a","message":"b","more":1}',
+        tag + b"[" * 100_000,
+        study.run(QUERIES[1]).files[2],
+    ]:
+        with pytest.raises(AnalyticsError):
+            computation.open(damaged)
+
+
+def test_states_have_their_golden_digest():
+    assert digest_of_states() == GOLDEN
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"NPY_DISABLE_CPU_FEATURES": "X86_V4 AVX512_ICL AVX512_SPR", "OPENBLAS_CORETYPE": "Haswell"},
+        {"NPY_DISABLE_CPU_FEATURES": "X86_V3 X86_V4 AVX512_ICL AVX512_SPR", "OPENBLAS_CORETYPE": "Nehalem"},
+    ],
+)
+def test_states_do_not_depend_on_cpu_features(settings):
+    script = f"import runpy; print(runpy.run_path({__file__!r})['digest_of_states']())"
+
+    output = subprocess.check_output([sys.executable, "-c", script], env=os.environ | settings, text=True)
+
+    assert output.strip() == GOLDEN
