@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.fields import Strict
+from node.analytics.spec.fields import Strict, is_name
 
 
 class Choices(Strict):
@@ -57,5 +57,6 @@ def by_column(flag: str, what: str, texts: Sequence[str]) -> dict[str, tuple[str
 def option(flag: str, column: str, value: str | None = None) -> str:
     """An option about a column, as it is typed in a shell."""
     if value is not None:
+        value = value if is_name(value) else "VALUE"
         column = f"`{column}`={value}" if "=" in column else f"{column}={value}"
     return f"{flag} {shlex.quote(column)}"

@@ -37,7 +37,8 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
     numbers = {name: frame.numbers[name][taken] for name in columns if name in frame.numbers}
     codes = {name: frame.codes[name][taken] for name in columns if name in frame.codes}
     codes[SITE] = np.full(rows, site, np.int16)
-    for values in (*numbers.values(), *codes.values()):
+    shared: list[NDArray[np.generic]] = [*numbers.values(), *codes.values()]
+    for values in shared:
         values.flags.writeable = False
     selected = Frame(rows, numbers, codes, frame.excluded + frame.rows - rows)
     for name in query.complete_columns:

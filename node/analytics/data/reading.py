@@ -6,7 +6,7 @@ Messages quote values, so they are for the data owner only.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -92,9 +92,9 @@ class NumberReader:
     def problems(self, k: int) -> list[str]:
         problems = []
         if self.first_text is not None:
-            row, text = self.first_text[0], self.first_text[1][:_SHOWN_CHARACTERS_MAX]
+            row, text = self.first_text
             problems.append(
-                f"{self.name}: {text!r} in row {row} is not a number. Correct it, "
+                f"{self.name}: {text[:_SHOWN_CHARACTERS_MAX]!r} in row {row} is not a number. Correct it, "
                 f"or if it means missing, pass {option('--missing', self.name, text)}"
             )
         if self.first_off_grid is not None:
@@ -168,11 +168,10 @@ class LevelReader:
                 f"Or pass {option('--omit', name)} to take part without the column"
             )
         if rare:
-            shown = [text for text in rare[:LISTED_MAX] if len(text) <= _SHOWN_CHARACTERS_MAX] or ["LEVEL"]
+            options = " ".join(option("--level", name, text) for text in rare[:LISTED_MAX])
             problems.append(
                 f"{name}: undeclared {_levels(rare)}, with fewer than {k} rows here. Levels are public, so add only "
-                f"standard categories: lepton study amend {' '.join(option('--level', name, text) for text in shown)}. "
-                f"Or {rare_options}"
+                f"standard categories: lepton study amend {options}\n    Or {rare_options}"
             )
         return problems
 
@@ -229,9 +228,12 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
             for name in rows.names:
                 readers[name].add(plain(batch.cells.column(name)), batch.rows, start)
         start += len(batch.rows)
-    if start != rows.count:
+    if start > rows.count:
         raise AnalyticsError(f"{source.name} changed while it was read: try again")
-    return rows, readers
+    # The first pass also counts lines of blanks.
+    for reader in readers.values():
+        reader.values = reader.values[:start]
+    return replace(rows, count=start), readers
 
 
 def require_readable(rows: Rows, source: TableSource) -> None:

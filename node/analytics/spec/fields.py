@@ -1,17 +1,28 @@
 """The base class and the field types of plans and queries."""
 
-import unicodedata
 from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict, StringConstraints
+from pydantic import AfterValidator, BaseModel, ConfigDict, StringConstraints
 
-Name = Annotated[str, StringConstraints(min_length=1, max_length=100, pattern=r"^[^\p{C}]+$")]
+from node.base.text import unsafe_character
+
+NAME_CHARACTERS_MAX = 100
+
+
+def safe_text(text: str) -> str:
+    """A validator for text that members show to each other."""
+    if character := unsafe_character(text):
+        raise ValueError(f"must not contain the control character {character}")
+    return text
+
+
+Name = Annotated[str, StringConstraints(min_length=1, max_length=NAME_CHARACTERS_MAX), AfterValidator(safe_text)]
 """The name of a column, a level or a cohort."""
 
 
 def is_name(text: str) -> bool:
     """Whether a text is a valid `Name`."""
-    return 0 < len(text) <= 100 and not any(unicodedata.category(character)[0] == "C" for character in text)
+    return 0 < len(text) <= NAME_CHARACTERS_MAX and unsafe_character(text) is None
 
 
 class Strict(BaseModel):

@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_v
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import CONDITION_CHARACTERS_MAX, ORDERINGS, as_number, parse_condition
-from node.analytics.spec.fields import Name, Strict
+from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import unknown
 from node.base.errors import describe_errors
 
@@ -49,7 +49,7 @@ def _distinct(names: tuple[str, ...]) -> tuple[str, ...]:
 # Adding zero turns -0.0 into 0.0, so that equal plans have one encoding.
 _Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
 _Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(_distinct)]
-_Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX, pattern=r"^[^\p{C}]+$")]
+_Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX), AfterValidator(safe_text)]
 
 
 class NumericColumn(Strict):

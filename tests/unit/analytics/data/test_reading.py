@@ -58,7 +58,7 @@ def test_missing_codes_of_the_plan_and_the_owner_apply():
         (NUMERIC | {"resolution": 0.1}, [1, 1e-20], "in row 2 does not fit"),
         (NUMERIC | {"resolution": 0.1}, [1, 1e300], "in row 2 does not fit"),
         (levels("a"), ["a", *"bbbbb"], "undeclared level 'b'.*study amend --data"),
-        (levels("a"), ["a", "b"], "--level x=b.*--drop-undeclared x.*--omit x"),
+        (levels("a"), ["a", "b"], r"--level x=b\s+Or pass --drop-undeclared x.*--omit x"),
         (levels("0", "1"), [0, 1, 9], "--missing x=9"),
         (levels("0", "1"), [0, 1, 2], "To make the column numeric"),
         (levels("0", "1"), [0, 1, "0." + "0" * 5_000 + "1"], "undeclared"),
@@ -124,3 +124,16 @@ def test_parquet_types_are_read():
 
 def test_option_values_are_grouped_by_column():
     assert by_column("--level", "LEVEL", ["a=>=5", "`b=c`=1", "a=2"]) == {"a": (">=5", "2"), "b=c": ("1",)}
+
+
+def test_line_of_blanks_is_not_a_row():
+    frame = read_rows(source_of(b"x,y\n1,2\n  \n4,5\n"), plan_of({"x": NUMERIC})).frame
+
+    assert (frame.rows, frame.numbers["x"].tolist()) == (2, [1, 4])
+
+
+def test_remedy_has_no_control_characters():
+    with pytest.raises(AnalyticsError, match="--level x=VALUE") as raised:
+        read_rows(table({"x": ["a", "\x1b[2Jb"]}), plan_of({"x": levels("a")}))
+
+    assert "\x1b" not in str(raised.value)

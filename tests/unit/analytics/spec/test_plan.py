@@ -91,3 +91,10 @@ def test_condition_grammar(text, parts):
 def test_other_conditions_are_rejected(text):
     with pytest.raises(AnalyticsError, match="invalid condition"):
         parse_condition(text)
+
+
+def test_names_may_have_the_joiners_of_persian():
+    name = "\u0646\u0645\u06cc\u200c\u062f\u0627\u0646\u0645"
+    plan = plan_of({name: levels(name)}, c={"where": [f"{name} == {name}"]})
+
+    assert decode_plan(encode_plan(plan)) == plan
