@@ -72,6 +72,7 @@ from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
 from node.engine.training import EgressPolicy, TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.statistics import Statistics
+from node.engine.training.validation import HeldOutScores
 from node.engine.transfer import TransferDependencies, TransferEngine
 from node.learning.worker.device_check import DeviceCheck
 from node.learning.worker.learner import ProcessLearner
@@ -344,7 +345,8 @@ class MemberNode:
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
         records, memory_mb = StudyRecords(self._folder.approvals, sealer), self._settings.learning.memory_mb
-        study_data = StudyData(self.org, self.store.state, clock, rows, records, egress, memory_mb)
+        held_out = HeldOutScores(self.org, self.store.state, learner, rows, lambda: self.training.results)
+        study_data = StudyData(self.org, self.store.state, clock, rows, records, egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
         statistics = partial(Statistics, self.org, self.store.state, study_data)
         self.training = TrainingEngine(

@@ -5,7 +5,7 @@ the result of a job that exactly the query's sites trained, from weights that no
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from node.analytics.queries.validate import frame_of
@@ -43,36 +43,63 @@ def validated_job(state: StateReader, query: Validate, sites: Sequence[str]) -> 
 class HeldOutScores:
     """Reads the data that this member approved for the training job, not the study's."""
 
-    def __init__(self, org: OrgId, state: StateReader, learner: Learner, rows: Rows, results: Results) -> None:
+    def __init__(
+        self, org: OrgId, state: StateReader, learner: Learner, rows: Rows, results: Callable[[], Results]
+    ) -> None:
         self._org = org
         self._state = state
         self._learner = learner
         self._rows = rows
         self._results = results
+        self._frames: dict[Digest, Frame] = {}
+        """By query."""
         self._lock = asyncio.Lock()
+        """Two queries about one job would stop each other's process."""
 
-    def permitted_job(self, query: Validate, sites: Sequence[str]) -> JobView:
-        """Like `validated_job`, but also check that this member may still use the job's data."""
-        job = validated_job(self._state, query, sites)
-        if (why := self._rows.why_not(job)) is not None:
-            raise LearnerError(f"Cannot use the data of job {query.job[:16]} any more: {why}")
-        return job
+    def why_not(self, query: Validate, sites: Sequence[str]) -> str | None:
+        """Why this member may not answer now. The reason follows from the ledger and the time."""
+        try:
+            why = self._rows.why_not(validated_job(self._state, query, sites))
+        except LearnerError as error:
+            return str(error)
+        return why and f"It may no longer use the data of job {query.job[:16]}: {why}"
 
-    async def frame(self, query: Validate, sites: Sequence[str]) -> Frame:
-        """The labels and predictions. Raises `LearnerError`, `OSError`."""
-        job = self.permitted_job(query, sites)
+    async def verify(self, query: Validate) -> None:
+        """Check that the job's data is unchanged and has no privacy budget. Raises `LearnerError`, `OSError`."""
+        job = Digest(bytes.fromhex(query.job))
+        if self._lock.locked():
+            # Waiting would delay other queries, and `frame` checks the same.
+            return
+        async with self._lock:
+            try:
+                await self._rows.path(job)
+            finally:
+                await self._rows.release(job)
+
+    async def frame(self, id_: Digest, query: Validate, sites: Sequence[str]) -> Frame:
+        """The labels and predictions, which are kept until `forget`. Raises `LearnerError`, `OSError`."""
+        if (why := self.why_not(query, sites)) is not None:
+            raise LearnerError(why)
+        if id_ not in self._frames:
+            async with self._lock:
+                frame = await self._score(validated_job(self._state, query, sites))
+            self._frames[id_] = frame
+        return self._frames[id_]
+
+    def forget(self, open_queries: Container[Digest]) -> None:
+        """Drop the scores of all other queries."""
+        self._frames = {id_: frame for id_, frame in self._frames.items() if id_ in open_queries}
+
+    async def _score(self, job: JobView) -> Frame:
         assert job.result is not None, "the job is done"
         training_rows = next(approval.rows for approval in job.approvals if approval.org == self._org)
-        # Two queries about one job would stop each other's process.
-        async with self._lock:
-            path = await self._results.restore(job, job.result.training_round, job.result.model)
-            model = await asyncio.to_thread(path.read_bytes)
-            try:
-                data = await self._rows.path(job.id)
-                scores = await self._learner.held_out_scores(job.id, model, data, training_rows)
-            finally:
-                await self._learner.close(job.id)
-                await self._rows.release(job.id)
+        path = await self._results().restore(job, job.result.training_round, job.result.model)
+        model = await asyncio.to_thread(path.read_bytes)
+        try:
+            scores = await self._learner.held_out_scores(job.id, model, await self._rows.path(job.id), training_rows)
+        finally:
+            await self._learner.close(job.id)
+            await self._rows.release(job.id)
         return frame_of(scores.labels, scores.predictions, excluded=training_rows)
 
 

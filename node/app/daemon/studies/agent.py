@@ -8,6 +8,8 @@ from typing import Final
 import structlog
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.validation import Validate
 from node.app.daemon.studies.checks import is_awaited, is_unlisted, needs_person, why_invalid
 from node.app.daemon.studies.data import StudyData
 from node.base.codec import encode
@@ -29,7 +31,7 @@ CLOCK_MARGIN_MS: Final = 5_000
 """Before the block time reaches a query's deadline, its analyst's `end-query` would count as a cancellation."""
 LOAD_S_MAX: Final = 3_600.0
 DATA_UNUSABLE: Final = (
-    "Its data has changed since it approved the study, is unreadable, or has a privacy budget. "
+    "Its data has changed since it approved the {}, is unreadable, or has a privacy budget. "
     "Its operator sees the cause with: lepton study show"
 )
 
@@ -73,6 +75,7 @@ class QueryAgent(Capability):
                 for query in queries:
                     await self._answer(study_of(self._state, query), query, group)
                 self._loading = {id_: task for id_, task in self._loading.items() if not task.done()}
+                self._data.held_out.forget({query.id for query in queries})
                 await self._data.stop_unused()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(CHECK_S if queries or self._data.workers else None):
@@ -90,11 +93,14 @@ class QueryAgent(Capability):
             return None
         if (why := self._data.why_not(study, computation_of(study, query).length)) is not None:
             return why
+        asked = decode_recipe(query.terms.recipe)
+        if isinstance(asked, Validate) and (why := self._data.held_out.why_not(asked, study.terms.owners)) is not None:
+            return why
         try:
-            await self._data.verify(study)
+            await (self._data.verify_job(study, asked) if isinstance(asked, Validate) else self._data.verify(study))
         except (AnalyticsError, OSError) as error:
             log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))
-            return DATA_UNUSABLE
+            return DATA_UNUSABLE.format("training job" if isinstance(asked, Validate) else "study")
         return None
 
     async def approval(self, query: JobView) -> tuple[str, bytes]:
@@ -116,7 +122,7 @@ class QueryAgent(Capability):
                 why = why_invalid(self._state, study, query, now_ms)
             elif (why := await self.why_refused(study, query)) is None:
                 await self._submit(training.CONTRACT, *await self.approval(query))
-                if self._org in study.terms.owners and study.id not in self._loading:
+                if self._org in study.terms.owners and study.id not in self._loading and query.name != "validate":
                     self._loading[study.id] = group.create_task(self._load(study))
             if why is not None:
                 refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())

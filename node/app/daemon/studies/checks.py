@@ -2,14 +2,17 @@
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.validation import Validate
 from node.app.jobs.queries import require_bounded
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import computation_of
 from node.engine.training.short_ids import twin_of
+from node.engine.training.validation import validated_job
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobState, JobTerms, JobView
 from node.ledger.contracts.training.exact import exact_options
+from node.ml.ports import LearnerError
 
 
 def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: int) -> str | None:
@@ -18,9 +21,11 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
     try:
         computation = computation_of(study, query)
         require_bounded(computation, query.terms.recipe)
-    except AnalyticsError as error:
+        if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
+            validated_job(state, asked, terms.owners)
+    except (AnalyticsError, LearnerError) as error:
         return str(error)
-    kind, orgs = decode_recipe(query.terms.recipe).kind, tuple(sorted({query.proposer, *terms.owners}))
+    kind, orgs = asked.kind, tuple(sorted({query.proposer, *terms.owners}))
     expected = JobTerms(kind, terms.purpose, orgs, computation.rounds_max, len(orgs), query.terms.recipe, exponent=0)
     conditions = [
         (study.state is StudyState.ACTIVE, "The study is not active."),

@@ -2,8 +2,8 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -12,6 +12,8 @@ import numpy as np
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
 from node.app.folder.approved_data import ApprovedRows
@@ -19,8 +21,9 @@ from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
-from node.engine.training.algorithms.statistics import plan_of
+from node.engine.training.algorithms.statistics import computation_of, plan_of
 from node.engine.training.egress import EgressPolicy
+from node.engine.training.validation import HeldOutScores
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
@@ -52,6 +55,7 @@ class StudyData:
         records: StudyRecords,
         egress: EgressPolicy,
         memory_mb: int | None,
+        held_out: HeldOutScores,
     ) -> None:
         self._org = org
         self._state = state
@@ -60,6 +64,8 @@ class StudyData:
         self._records = records
         self._egress = egress
         self._memory_mb = memory_mb
+        self.held_out = held_out
+        """What a `validate` query reads instead of the study's rows."""
         self.workers: dict[Digest, _Worker] = {}
         """By study."""
         self.errors: dict[Digest, str] = {}
@@ -96,6 +102,11 @@ class StudyData:
         async with self._using(study):
             pass
 
+    async def verify_job(self, study: StudyView, query: Validate) -> None:
+        """Like `verify`, for the data of the job to validate."""
+        with self._validating(study, query):
+            await self.held_out.verify(query)
+
     async def load(self, study: StudyView) -> None:
         """Have the worker read the rows, unless it has them."""
         async with self._using(study) as (worker, table):
@@ -115,6 +126,11 @@ class StudyData:
     ) -> Int32s:
         if (why := self.why_not(study, query.length)) is not None:
             raise AnalyticsError(why)
+        if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
+            with self._validating(study, asked):
+                frame = await self.held_out.frame(query.id, asked, study.terms.owners)
+            computation = computation_of(study, query, own_cells=own_cells)
+            return await asyncio.to_thread(lambda: computation.contribute(computation.open(state), frame, secret))
         # Otherwise two studies could each use a cohort that the other's rules out.
         async with self._using(study) as (worker, table), self._history_locks[_sha256(table)]:
             history = await asyncio.to_thread(self._records.history, _sha256(table))
@@ -143,6 +159,15 @@ class StudyData:
         """Stop all workers."""
         for id_ in tuple(self.workers):
             await self._stop(id_)
+
+    @contextmanager
+    def _validating(self, study: StudyView, query: Validate) -> Iterator[None]:
+        try:
+            yield
+        except (LearnerError, OSError) as error:
+            self.errors[study.id] = f"cannot score the held-out rows of job {query.job[:16]}: {error}"
+            raise AnalyticsError(self.errors[study.id]) from error
+        self.errors.pop(study.id, None)
 
     async def _stop(self, study: Digest) -> None:
         await self.workers.pop(study).client.stop()

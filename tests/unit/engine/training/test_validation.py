@@ -165,12 +165,12 @@ async def test_a_model_that_one_member_finished_alone_is_rejected(tmp_path):
 async def test_scores_come_from_the_jobs_own_data_while_its_permission_lasts(tmp_path):
     async with world_with(tmp_path) as world:
         model, member = await train(world), world.members["m0"]
-        scores = HeldOutScores("m0", member.state, member.learner, member.rows, member.engine.results)
+        scores = HeldOutScores("m0", member.state, member.learner, member.rows, lambda: member.engine.results)
 
-        frame = await scores.frame(query_for(world), world.orgs)
+        frame = await scores.frame(bytes(32), query_for(world), world.orgs)
         member.rows.refusal = "the grant has expired"
 
         assert (frame.rows, frame.excluded) == (6, 100)
         assert member.learner.scored == (world.id, model, member.folder / "data.csv")
         with pytest.raises(LearnerError, match="the grant has expired"):
-            await scores.frame(query_for(world), world.orgs)
+            await scores.frame(bytes(32), query_for(world), world.orgs)

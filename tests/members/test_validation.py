@@ -1,0 +1,84 @@
+"""Members train a model, and an analyst without data validates it on their held-out rows."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+from sklearn.metrics import brier_score_loss, roc_auc_score
+
+from node.api.validation import validation_query
+from node.app.formats.jobfile import JobProposal
+from node.learning.data.examples import read_rows
+from node.learning.data.holdout import held_out_mask
+from node.learning.evaluation.predict import predict
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts.training import JobOptions, JobTerms
+from node.ledger.protocol import LATEST
+from tests.tools.study_cluster import WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+RECIPE = {
+    "label": "ill",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": 16, "optimiser": "sgd", "learning_rate": 0.1},
+    "held_out": True,
+    "seed": 0,
+}
+ROWS = 400
+
+
+async def train(net):
+    """Train on `job.csv`, which is not the study's table. Returns the job as its proposer shows it."""
+    cluster = net.cluster
+    terms = JobTerms("Illness", "tests", net.owners, 1, 3, json.dumps(RECIPE).encode())
+    proposed = await cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
+    await cluster.until_height(proposed.height)
+    job = proposed.receipt.transaction
+    for org in net.owners:
+        random = np.random.default_rng(int(org[1:]))
+        lines = [f"{age},{int(age + random.normal(0, 15) > 50)}" for age in random.uniform(20, 80, ROWS)]
+        (cluster[org].folder.root / "job.csv").write_text("\n".join(["age,ill", *lines]))
+        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", ())).accepted
+
+    def shown(org):
+        return cluster[org].up.backend.jobs(job)[0]
+
+    await cluster.until(lambda: all(shown(org)["state"] == "done" for org in net.owners), WAIT_S)
+    await cluster.until(lambda: shown("m1")["model_path"], WAIT_S)
+    return shown("m1")
+
+
+def pooled_held_out(net, job):
+    recipe, model = JobSpec.from_json(RECIPE).recipe, Path(job["model_path"]).read_bytes()
+    pairs = []
+    for org in net.owners:
+        folder = net.cluster[org].folder
+        data = folder.root / "job.csv"
+        rows = read_rows(recipe, data, labelled=True)
+        is_held_out = held_out_mask(recipe, rows, data, folder.split_key.read_bytes())
+        pairs.append(np.array([rows.labels, predict(model, data)])[:, is_held_out])
+    return np.hstack(pairs)
+
+
+async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
+    async with study_cluster() as net:
+        job = await train(net)
+        query, (labels, scores) = validation_query(job), pooled_held_out(net, job)
+        await net.start(kinds=("validate",))
+
+        result = (await net.run(query))["result"]
+
+        assert (result["rows"], result["excluded"]) == (len(labels), 3 * ROWS - len(labels))
+        assert abs(result["auc"] - roc_auc_score(labels, scores)) <= result["auc_error_max"] + 1e-12 < 1e-3
+        assert result["brier"] == pytest.approx(brier_score_loss(labels, scores), rel=1e-6)
+
+        (net.cluster["m2"].folder.root / "job.csv").write_text("age,ill\n50,1\n")
+        changed = await net.ended(await net.ask(query))
+        assert "changed since it approved the training job" in changed["reason"]
+
+        await net.start(kinds=("validate",), owners=("m1", "m3"))
+        subset = await net.ended(await net.ask(query))
+        assert "the members that trained it: m1, m2, m3" in subset["reason"]
