@@ -61,14 +61,18 @@ def p_value(p: float | None) -> str:
 
 def estimate_texts(value: float | None, low: float | None, high: float | None) -> tuple[str, str, str]:
     """An estimate and its limits, with enough decimals to tell them apart: 1.0031, 1.0012 and 1.0050."""
-    decimals = 2
+    needed = 0
     if low is not None and high is not None and 0 < high - low < math.inf:
-        decimals = max(0, 1 - _exponent(high - low, 2), 2 - max(0, _exponent(max(abs(low), abs(high)), 3) - 1))
+        needed = 1 - _exponent(high - low, 2)
 
     def text(each: float | None) -> str:
-        if each is not None and (decimals > DECIMALS_MAX or 0 < abs(stable(each)) < float(f"1e-{decimals}")):
-            return number(each, 2 if decimals <= DECIMALS_MAX else 4)
-        return fixed(each, decimals)
+        if each is None or not math.isfinite(each) or each == 0:
+            return fixed(each, min(max(2, needed), DECIMALS_MAX))
+        exponent = _exponent(each, 3)
+        decimals = max(needed, min(2, 3 - exponent), 0)
+        if decimals > DECIMALS_MAX:
+            return number(each, min(max(4, exponent + 1 + needed), STABLE_DIGITS - 2))
+        return number(each, 2) if exponent < -decimals else fixed(each, decimals)
 
     return text(value), text(low), text(high)
 

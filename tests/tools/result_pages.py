@@ -1,0 +1,86 @@
+"""A study on a chain in memory, whose members report the results of local runs, for tests of saved results."""
+
+import numpy as np
+
+from node.analytics.queries.local import run_locally
+from node.analytics.spec.plan import encode_plan, parse_plan
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.recipe import encode_recipe
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.state import Answered, encode_state
+from node.app.formats.result_page import write_page
+from node.ledger.contracts import studies
+from node.ledger.contracts import training as t
+from node.testing.signing import verify_hash
+from tests.tools.model_cards import ORGS, Story, sha256
+from tests.tools.study_bench import DAY_MS, KEY
+
+ANALYST, *OWNERS = ORGS
+ROWS = 120
+PLAN = parse_plan(
+    {
+        "columns": {
+            "age": {"kind": "numeric", "resolution": 1.0, "cuts": (40.0, 50.0, 55.0, 60.0, 70.0)},
+            "days": {"kind": "numeric", "resolution": 1.0, "time_grid": tuple(map(float, range(0, 1001, 20)))},
+            "visits": {"kind": "numeric", "resolution": 1.0},
+            "sex": {"kind": "categorical", "levels": ("F", "M")},
+            "arm": {"kind": "categorical", "levels": ("placebo", "低剂量", "<high> & dose")},
+            "died": {"kind": "categorical", "levels": ("0", "1")},
+        },
+        "cohorts": {"all": {}},
+    }
+)
+
+
+def frame(site):
+    random = np.random.default_rng(site)
+    age, sex, arm = random.integers(30, 80, ROWS), random.integers(2, size=ROWS), random.integers(3, size=ROWS)
+    event = random.exponential(600 * np.exp(0.4 * arm - 0.3 * sex - 0.02 * (age - 55)))
+    end = random.uniform(300, 1000, ROWS)
+    numbers = {"age": age, "days": np.ceil(np.minimum(event, end)), "visits": random.poisson(2 + sex)}
+    codes = {"sex": sex, "arm": arm, "died": event < end, "site": np.full(ROWS, site)}
+    return Frame(
+        ROWS,
+        {name: values.astype(np.float64) for name, values in numbers.items()},
+        {name: values.astype(np.int16) for name, values in codes.items()},
+        excluded=7,
+    )
+
+
+def final_state(query, frames=None):
+    frames = frames or [frame(site) for site in range(len(OWNERS))]
+    return encode_state(Answered(run_locally(Analysis(PLAN, query, tuple(OWNERS)), frames)))
+
+
+class StudyStory(Story):
+    """An active study of three data owners and an analyst."""
+
+    def __init__(self, name="Dose finding"):
+        super().__init__()
+        expires_ms = self.society.time_ms + DAY_MS
+        terms = studies.StudyTerms(name, "tests", tuple(OWNERS), (ANALYST,), (), 99, expires_ms, encode_plan(PLAN))
+        self.study = self.call(ANALYST, "propose", terms, studies.CONTRACT)
+        for org in OWNERS:
+            self.call(org, "approve", studies.Approve(self.study, sha256(org.encode()), ROWS + 7), studies.CONTRACT)
+
+    def ask(self, query):
+        self.id = self.call(ANALYST, "ask", studies.Ask(self.study, query.kind, 3, encode_recipe(query)), "studies")
+        return self
+
+    def finish(self, state, ending=t.Ending.FINAL):
+        """Run one round, after which every participant reports this final state."""
+        for org in ORGS:
+            self.call(org, "approve-secure", t.ApproveSecure(self.job.approval_for(org), KEY))
+        self.commit()
+        for org in ORGS:
+            self.call(org, "prepared", t.Prepared(self.id, 0, sha256(b"plan"), sha256(b"start"), 20))
+        self.commit()
+        for at, range_ in enumerate(self.job.current.ranges):
+            self.call(range_.reducer, "reduced", t.Reduced(self.id, 1, 0, at, sha256(b"sum")))
+        for org in ORGS:
+            self.call(org, "finish", t.Finish(self.id, 1, sha256(state), ending))
+        self.state = state
+        return self
+
+    def page(self):
+        return write_page(self.genesis, self.society.state, self, self.id, self.state, verify_hash)

@@ -1,0 +1,140 @@
+"""A saved result shows what the ledger records, and fails verification if anything about it changes."""
+
+import base64
+import re
+import zlib
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.reports.output import save
+from node.analytics.reports.report import Report
+from node.analytics.spec.descriptive import Count
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.sums.state import Withheld, encode_state
+from node.app.formats.proven_page import pack
+from node.app.formats.result_page import Embedded, ResultPageError, verify_page
+from node.base.codec import decode, encode
+from node.ledger.contracts import studies, training
+from node.ledger.errors import Unprovable
+from node.testing.signing import verify_hash
+from tests.tools.founding import Founding
+from tests.tools.result_pages import ANALYST, OWNERS, StudyStory, final_state
+
+RESULTS = Path(__file__).with_name("results")
+PROOF = re.compile(r'(?<=data-format="1">)[^<]*')
+QUERY = KaplanMeier(time="days", event="died", by="sex")
+
+
+@pytest.fixture(scope="module")
+def story():
+    return StudyStory().ask(QUERY).finish(final_state(QUERY))
+
+
+@pytest.fixture(scope="module")
+def page(story):
+    return story.page()
+
+
+@pytest.fixture
+def verify(tmp_path, story):
+    def run(page, genesis=story.genesis):
+        (tmp_path / "result.html").write_bytes(page.encode())
+        return verify_page(tmp_path / "result.html", genesis, verify_hash)
+
+    return run
+
+
+def embedded_in(page):
+    return decode(Embedded, zlib.decompress(base64.b64decode(PROOF.search(page)[0])))
+
+
+def with_embedded(page, **changes):
+    return PROOF.sub(pack(encode(replace(embedded_in(page), **changes))), page)
+
+
+def test_a_page_proves_its_query_study_and_result(story, page, verify):
+    verified = verify("\ufeff" + page.replace("\n", "\r\n"))
+
+    assert (verified.query, verified.study, verified.digest) == (
+        story.id.hex(),
+        story.study.hex(),
+        story.job.model.hex(),
+    )
+    assert (verified.analyst, verified.sites, verified.result["rows"]) == (ANALYST, tuple(OWNERS), 360)
+    assert "not verifiable" not in page
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("<dd>360</dd>", "<dd>361</dd>"),
+        (">F</th>", ">M</th>"),
+        ("F</text>", "M</text>"),
+        ('stroke="#0072b2"', 'stroke="#d55e00"'),
+        ("north, south, west", "north, south"),
+        ("Dose finding", "Another study"),
+        ("</style>", "td{display:none}</style>"),
+        ("</html>", "</html><p>p = 0.01"),
+    ],
+)
+def test_any_edit_fails(page, verify, old, new):
+    assert old in page
+
+    with pytest.raises(ResultPageError, match=r"was changed after it was created: line \d+"):
+        verify(page.replace(old, new, 1))
+
+
+def test_an_edit_of_both_the_page_and_its_state_fails(story, page, verify):
+    forged = with_embedded(page, state=story.state.replace(b'"excluded":21', b'"excluded":20'))
+
+    with pytest.raises(ResultPageError, match="not those that the query's participants agreed on"):
+        verify(forged.replace("<dd>21</dd>", "<dd>20</dd>"))
+
+
+@pytest.mark.parametrize(("old", "new"), [(b'["F","M"]', b'["M","F"]'), (b'"by":"sex"', b'"by":"arm"')])
+def test_an_edit_of_the_embedded_plan_or_query_fails(page, verify, old, new):
+    excerpt = embedded_in(page).excerpt
+    entries = tuple(replace(entry, value=entry.value.replace(old, new)) for entry in excerpt.entries)
+
+    with pytest.raises(ResultPageError, match="does not match the state that the members signed"):
+        verify(with_embedded(page, excerpt=replace(excerpt, entries=entries)))
+
+
+def test_another_network_a_newer_format_and_a_truncated_page_are_rejected(page, verify):
+    with pytest.raises(ResultPageError, match="from another network"):
+        verify(page, Founding(["a", "b"]).genesis)
+    with pytest.raises(ResultPageError, match=r"format 2.*upgrade Lepton"):
+        verify(page.replace('data-format="1"', 'data-format="2"'))
+    with pytest.raises(ResultPageError, match="no intact proof"):
+        verify(page[:-200])
+
+
+def test_unfinished_and_withheld_queries_have_no_page():
+    story = StudyStory().ask(Count())
+    story.state = b""
+
+    with pytest.raises(Unprovable, match="has not finished"):
+        story.page()
+    with pytest.raises(AnalyticsError, match="withheld"):
+        story.finish(encode_state(Withheld("cell-size", "Merge levels.")), training.Ending.WITHHELD).page()
+
+
+def test_a_page_says_that_its_study_has_ended_and_escapes_members_text(verify):
+    story = StudyStory("</dd><script>").ask(Count()).finish(final_state(Count()))
+    story.call("west", "withdraw", studies.Withdraw(story.study, "wrong <data>"), studies.CONTRACT)
+
+    page = story.page()
+
+    assert "west withdrew: wrong &lt;data&gt;" in page
+    assert "<script" not in page
+    assert verify(page, story.genesis).name == "</dd><script>"
+
+
+def test_a_local_result_is_not_verifiable(tmp_path, story):
+    save(Report("Count", ()), tmp_path / "local.html")
+
+    with pytest.raises(ResultPageError, match=r"not verifiable.*--data"):
+        verify_page(tmp_path / "local.html", story.genesis)
