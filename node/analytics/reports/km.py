@@ -55,7 +55,7 @@ class _Curve:
         """The steps just outside the median's interval. Merging can have moved its limits inwards from these."""
         _, low, high = self.medians
         times = [step.time for step in self.steps if step.events]
-        before = None if low is None else max((time for time in times if time < low), default=0.0)
+        before = max((time for time in times if low is None or time < low), default=0.0 if times else None)
         return before, None if high is None else min((time for time in times if time > high), default=None)
 
     def at_risk_at(self, time: float) -> int:
