@@ -100,3 +100,9 @@ class Report:
     figure: Figure | None = None
     json: dict[str, Any] = field(default_factory=dict)
     """What `--json` prints."""
+
+    @property
+    def shown_tables(self) -> list[tuple[str, Table]]:
+        """The tables to print, with their headings. A single table needs none."""
+        shown = [table for table in self.tables if not table.is_data]
+        return [("" if len(shown) == 1 or table.title == self.title else table.title, table) for table in shown]

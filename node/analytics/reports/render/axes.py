@@ -30,6 +30,13 @@ class Axis:
     end: float
     is_logarithmic: bool = False
 
+    @property
+    def labels(self) -> dict[float, str]:
+        """Each tick's text."""
+        return dict(
+            zip(self.ticks, map(plain, self.ticks) if self.is_logarithmic else _aligned(self.ticks), strict=True)
+        )
+
     def at(self, value: float) -> float:
         """The pixel of a value, or of the end that it lies beyond."""
         value = min(max(stable(value), self.low), self.high)
@@ -64,7 +71,7 @@ def ratio_ticks(low: float, high: float) -> list[float]:
 
 def spaced(axis: Axis, room: float = 0) -> list[float]:
     """The ticks whose labels do not overlap, and are at least `room` pixels apart."""
-    room = max([room, *(width_of(plain(tick)) + 6 for tick in axis.ticks)])
+    room = max([room, *(width_of(name) + 6 for name in axis.labels.values())])
     kept: list[float] = []
     for tick in axis.ticks:
         if not kept or stable(axis.at(tick) - axis.at(kept[-1])) >= room:
@@ -74,11 +81,11 @@ def spaced(axis: Axis, room: float = 0) -> list[float]:
 
 def horizontal(axis: Axis, y: float, label: str, room: float = 0) -> tuple[Markup, float]:
     """An axis below a plot, and where its label ends."""
-    lines = wrapped(label, axis.end - axis.start) if label else []
+    lines, labels = wrapped(label, axis.end - axis.start) if label else [], axis.labels
     return join(
         line((axis.start, y), (axis.end, y)),
         *(line((axis.at(tick), y), (axis.at(tick), y + TICK)) for tick in axis.ticks),
-        *(text(axis.at(tick), y + 14, plain(tick), "middle") for tick in spaced(axis, room)),
+        *(text(axis.at(tick), y + 14, labels[tick], "middle") for tick in spaced(axis, room)),
         paragraph((axis.start + axis.end) / 2, y + 26, lines, "middle"),
     ), y + 26 + LINE * len(lines)
 
@@ -91,7 +98,7 @@ def vertical_room(ticks: Sequence[float], label: str, height: float) -> float:
 def vertical(axis: Axis, left: float, right: float, label: str) -> Markup:
     """An axis to the left of a plot, with grid lines across it."""
     parts = []
-    for tick, name in zip(axis.ticks, _aligned(axis.ticks), strict=True):
+    for tick, name in axis.labels.items():
         y = axis.at(tick)
         parts += [line((left, y), (right, y), stroke=GRID), line((left - TICK, y), (left, y))]
         parts.append(text(left - 8, y, name, "end"))
@@ -107,5 +114,5 @@ def _aligned(ticks: Sequence[float]) -> list[str]:
     names = [plain(tick) for tick in ticks]
     if any("e" in name for name in names):
         return names
-    decimals = max(len(name.partition(".")[2]) for name in names)
+    decimals = max((len(name.partition(".")[2]) for name in names), default=0)
     return [f"{tick:z.{decimals}f}" for tick in ticks]

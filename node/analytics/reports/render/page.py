@@ -59,7 +59,7 @@ def as_page(report: Report, footer: Markup | None = None) -> str:
 def body(report: Report) -> Markup:
     """The report without its title. It has no inline styles, which the dashboard's content security policy forbids."""
     warnings = (tag("p", tag("strong", "Warning:"), " ", text, class_="warning") for text in report.warnings)
-    tables = [_table(table, report.title) for table in report.tables if not table.is_data]
+    tables = [_table(heading, table) for heading, table in report.shown_tables]
     figure = "" if report.figure is None else tag("figure", inline_svg(report))
     parts = (*warnings, *tables[:1], facts(*report.facts), figure, *tables[1:])
     return tag("div", *parts, class_="lepton-report", lang="en")
@@ -70,7 +70,7 @@ def facts(*rows: tuple[str, str]) -> Markup:
     return tag("dl", *(join(tag("dt", label), tag("dd", value)) for label, value in rows))
 
 
-def _table(table: Table, report_title: str) -> Markup:
+def _table(title: str, table: Table) -> Markup:
     headings = (tag("th", heading, scope="col") if heading else tag("td") for heading in table.header)
     rows = (
         tag("tr", tag("th", name.text, scope="row"), *(tag("td", cell.text) for cell in cells))
@@ -78,6 +78,6 @@ def _table(table: Table, report_title: str) -> Markup:
     )
     content = tag("table", tag("thead", tag("tr", *headings)), tag("tbody", *rows))
     return join(
-        "" if table.title in ("", report_title) else tag("h2", table.title),
-        tag("div", content, class_="scroll", tabindex="0", role="group", aria_label=table.title or report_title),
+        tag("h2", title) if title else "",
+        tag("div", content, class_="scroll", tabindex="0", role="group", aria_label=table.title or "Result"),
     )

@@ -17,8 +17,8 @@ def as_text(report: Report, width: int = WIDTH) -> str:
     """The tables, facts and warnings, without a final newline. A table that is too wide continues below."""
     width = max(width, 2 * NAMES_WIDTH_MIN)
     blocks = [wrap(visible(report.title), width)]
-    for table in (table for table in report.tables if not table.is_data):
-        title = wrap(visible(table.title), width) if table.title not in ("", report.title) else []
+    for heading, table in report.shown_tables:
+        title = wrap(visible(heading), width) if heading else []
         first, *others = _blocks(table, width)
         blocks += [title + first, *others]
     blocks.append([line for label, value in report.facts for line in _hanging(f"{label}: {value}", width)])
@@ -41,9 +41,21 @@ def _blocks(table: Table, width: int) -> Iterator[list[str]]:
         height = max(map(len, headings))
         lines = _lines([[""] * (height - len(heading)) + heading for heading in headings], sizes)
         lines.append((" " * GAP).join("-" * size for size in sizes))
-        for row in rows:
+        for row in rows if 1 in shown else _with_values(rows, shown[1:]):
             lines += _lines([_cell(row[index], widths[index], is_name=index == 0) for index in shown], sizes)
         yield lines
+
+
+def _with_values(rows: Sequence[Sequence[str]], shown: Sequence[int]) -> list[Sequence[str]]:
+    """The rows that have a value in these columns, and the headings of those that are indented."""
+    kept: list[Sequence[str]] = []
+    needs_heading = False
+    for row in reversed(rows):
+        is_indented = row[0].startswith(" ")
+        if not shown or any(row[index] for index in shown) or (needs_heading and not is_indented):
+            kept.append(row)
+            needs_heading = is_indented
+    return kept[::-1]
 
 
 def _cell(text: str, width: int, *, is_name: bool) -> list[str]:

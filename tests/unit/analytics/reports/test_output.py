@@ -148,6 +148,13 @@ def test_text_fits_80_columns_and_loses_no_value(name, groups):
     assert all(cell.text in text for cell in row[1:])
 
 
+def test_a_table_that_continues_below_repeats_only_the_rows_with_values():
+    rows = [("n", "9" * 36, "9" * 30, ""), ("sex", "", "", ""), ("  F", "1", "2", "0.123456789"), ("  M", "1", "2", "")]
+    table = Table("", ("name", "a", "b", "c"), tuple(tuple(map(text_cell, row)) for row in rows))
+
+    assert as_text(Report("T", (table,))).split("\n\n")[2].splitlines()[2:] == ["sex", "  F   0.123456789"]
+
+
 def test_text_aligns_wide_characters():
     rows = ((text_cell("男性"), count_cell(5)), (text_cell("  other"), count_cell(1200)))
 
