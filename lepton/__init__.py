@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node import __version__
 
 if TYPE_CHECKING:
-    from node.api.blocking import connect
+    from node.api.blocking import connect, local_stats
     from node.learning.script.environment import ScriptError, data_path, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
@@ -19,13 +19,14 @@ _MODULES: Final[dict[str, str]] = {
     "ScriptError": "node.learning.script.environment",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
+    "local_stats": "node.api.blocking",
     "rounds": "node.learning.script.loop",
     "total_rounds": "node.learning.script.environment",
 }
 """The module that defines each public name."""
 
 # The callbacks are left out, because each imports its framework.
-__all__ = ["Round", "ScriptError", "__version__", "connect", "data_path", "rounds", "total_rounds"]
+__all__ = ["Round", "ScriptError", "__version__", "connect", "data_path", "local_stats", "rounds", "total_rounds"]
 
 
 def __getattr__(name: str) -> Any:

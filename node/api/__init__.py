@@ -14,7 +14,7 @@ Terms used throughout:
 - *motion*: a proposed change to the network, on which the members vote.
 """
 
-from node.api.errors import InvalidArgument, NotAccepted
+from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
 from node.api.member import Member
 from node.api.session import Question
 from node.operator import (
@@ -41,6 +41,8 @@ __all__ = [
     "OperatorError",
     "OperatorRefusal",
     "Outcome",
+    "QueryBlocked",
+    "QueryFailed",
     "Question",
     "whose",
 ]

@@ -4,7 +4,7 @@ import functools
 import inspect
 import operator
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +50,21 @@ def connect(
     )
     shared_loop().close_at_exit(member)
     return blocking(member)
+
+
+def local_stats(data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = ()) -> Any:
+    """Return the queries of `member.stats` for a local file. They need no member, and no disclosure rule applies.
+
+    Args:
+        data: The table.
+        read_as: Overrides for parsing it, like the `--read-as` option.
+        missing: Its missing codes, each as `COLUMN=CODE`.
+
+    Example::
+
+        lepton.local_stats("rows.csv").glm("disease ~ age + sex", family="binomial")
+    """
+    return blocking(Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing))
 
 
 def blocking(value: Any) -> Any:

@@ -5,6 +5,8 @@ OperatorError            a call to the daemon failed
 ├── DaemonRefused        the daemon refused the call
 └── NotAccepted          the transaction was refused, or is not in a block yet
 InvalidArgument          an argument is invalid
+QueryFailed              a statistical query ended without a result
+└── QueryBlocked         a disclosure rule stopped it
 """
 
 from node.base.errors import ExplainedError
@@ -30,3 +32,19 @@ class NotAccepted(OperatorError):
             )
         super().__init__(message)
         self.outcome = outcome
+
+
+class QueryFailed(ExplainedError):
+    """A statistical query ended without a result; `query` is its id."""
+
+    def __init__(self, query: str, message: str) -> None:
+        super().__init__(message)
+        self.query = query
+
+
+class QueryBlocked(QueryFailed):
+    """A disclosure rule stopped a query; `rule` is its name. See docs/statistics.md#disclosure-rules."""
+
+    def __init__(self, query: str, rule: str, advice: str) -> None:
+        super().__init__(query, f"query {query[:8]} was blocked by the rule {rule}: {advice}")
+        self.rule = rule

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from node.api.resources import Resources
     from node.api.schemas import Schemas
     from node.api.sharing import Sharing
+    from node.api.stats import Stats
+    from node.api.studies import Studies
     from node.api.tasks import Tasks
 
 
@@ -108,6 +110,20 @@ class Member:
         from node.api.jobs import Jobs
 
         return Jobs(self._session)
+
+    @cached_property
+    def studies(self) -> "Studies":
+        """Statistical analysis plans."""
+        from node.api.studies import Studies
+
+        return Studies(self._session)
+
+    @cached_property
+    def stats(self) -> "Stats":
+        """Federated statistics."""
+        from node.api.stats import Stats
+
+        return Stats(self._session)
 
     @cached_property
     def data(self) -> "Data":

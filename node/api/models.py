@@ -138,7 +138,7 @@ class Models:
         path, _ = await self._file_of(model)
 
         def run_prediction() -> Predictions:
-            content, source = _read(path), self._find_data(Path(data))
+            content, source = _read(path), self._session.find_file(Path(data))
             predict_fn = predict_in_process
             if _has_custom_program(content):
                 # A custom program runs in a sandboxed subprocess.
@@ -184,7 +184,7 @@ class Models:
             return report(content, source, split, accepted=accept_range, read_as=read_as)
 
         if data is not None:
-            return await run_in_thread(lambda: run_evaluation(self._find_data(Path(data)), None))
+            return await run_in_thread(lambda: run_evaluation(self._session.find_file(Path(data)), None))
         if version is None or read_as:
             raise InvalidArgument("specify the labelled rows to evaluate on with --data FILE")
         async with approved_rows(self._session, await self._job_of(str(model)), version) as (source, split):
@@ -279,7 +279,7 @@ class Models:
                 raise InvalidArgument("a training script's model cannot be exported to ONNX; use --out model.pt")
             if not _has_custom_program(content):
                 return write_onnx(content)
-            sample = None if data is None else self._find_data(Path(data))
+            sample = None if data is None else self._session.find_file(Path(data))
             return one_shot.export(local_learner(self._session.folder), content, sample)
 
         graph = await run_in_thread(run_export)
@@ -305,7 +305,7 @@ class Models:
         if await run_in_thread(lambda: self._export_state_dict(path, out)):
             return
         if data is not None:
-            await run_in_thread(lambda: self._export_state_dict(path, out, self._find_data(Path(data))))
+            await run_in_thread(lambda: self._export_state_dict(path, out, self._session.find_file(Path(data))))
         elif version is not None and self._session.settings.org in (job := await self._job_of(str(model)))["rows"]:
             async with approved_data_of(self._session, job, version) as source:
                 await run_in_thread(lambda: self._export_state_dict(path, out, source))
@@ -364,13 +364,6 @@ class Models:
     async def _job_of(self, model: str) -> Job:
         return await self._session.client.job(await self._session.find("job", model.partition("/")[0]))
 
-    def _find_data(self, data: Path) -> Path:
-        for path in (data, self._session.folder / data):
-            if path.exists():
-                return path
-        where = "" if data.is_absolute() else " in the working directory or the member's folder"
-        raise InvalidArgument(f"cannot read {data}: there is no such file{where}")
-
     async def _file_of(self, model: Path | str) -> tuple[Path, ModelVersion | None]:
         if isinstance(model, Path) or str(model).endswith(".safetensors"):
             return Path(model), None
@@ -396,6 +389,12 @@ class Models:
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
         raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
+
+
+async def read_model(session: Session, model: Path | str) -> bytes:
+    """The contents of a model file, or of the model with this name. Raises `InvalidArgument`."""
+    path, _ = await Models(session)._file_of(model)
+    return await run_in_thread(lambda: _read(path))
 
 
 def _has_custom_program(model_file: bytes) -> bool:

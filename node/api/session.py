@@ -31,6 +31,8 @@ _LISTED_BY = {
     "agreement": "lepton agreement list",
     "task": "lepton task list",
     "lease": "lepton resource list",
+    "study": "lepton study list",
+    "query": "lepton study show",
 }
 
 
@@ -49,6 +51,8 @@ class Question:
     columns: tuple[str, ...] = ("", "")
     """The headings of `rows`."""
     words: str = "Publish this permanently to all members?"
+    notes: tuple[str, ...] = ()
+    """What to read before confirming. These are not published."""
 
 
 def always_confirm(question: Question) -> None:
@@ -106,6 +110,14 @@ class Session:
         """Qualify a name as `owner/name`, with this member as the default owner."""
         return name if "/" in name else f"{self.settings.org}/{name}"
 
+    def find_file(self, path: Path) -> Path:
+        """Resolve a path against the working directory, then the member's folder. Raises `InvalidArgument`."""
+        for candidate in (path, self.folder / path):
+            if candidate.exists():
+                return candidate
+        where = "" if path.is_absolute() else " in the working directory or the member's folder"
+        raise InvalidArgument(f"cannot read {path}: there is no such file{where}")
+
     async def submit(self, contract: str, method: str, call: Any) -> Outcome:
         """Submit a contract call and wait for its block. Raises `NotAccepted` or another `OperatorError`."""
         return await self.send(contract, method, encode(call))
@@ -141,7 +153,8 @@ class Session:
             return parse_digest(text, what)
         matches = await self.client.query(topics.IDS, kind=what, begin=text)
         if len(matches) != 1:
-            problem = f"no {what} begins" if not matches else f"{len(matches)} {what}s begin"
+            plural = f"{what[:-1]}ies" if what.endswith("y") else f"{what}s"
+            problem = f"no {what} begins" if not matches else f"{len(matches)} {plural} begin"
             raise InvalidArgument(f"{problem} with {text!r}; to list them: {_LISTED_BY[what]}")
         return parse_digest(matches[0], what)
 

@@ -33,6 +33,7 @@ from node.operator.shapes import (
     Task,
     TaskResult,
 )
+from node.operator.study_shapes import QuerySummary, Study, StudyReview, StudySite, StudySummary
 
 __all__ = [
     "Account",
@@ -63,9 +64,14 @@ __all__ = [
     "Peer",
     "Privacy",
     "PrivacyBudget",
+    "QuerySummary",
     "Request",
     "Standing",
     "Status",
+    "Study",
+    "StudyReview",
+    "StudySite",
+    "StudySummary",
     "Task",
     "TaskResult",
 ]

@@ -209,6 +209,8 @@ def require_confirmation(question: Question, *, yes: bool, json: bool) -> None:
     """Show what will be published and ask for confirmation. Raises `CommandError` unless the user confirms."""
     if yes:
         return
+    for note in question.notes:
+        print_note(note)
     if question.rows:
         if not json:
             suffix = question.subject and f": {question.subject}"

@@ -18,6 +18,7 @@ HELP_OPTIONS: Final = ["-h", "--help"]
 _PANELS: dict[str, dict[str, str | None]] = {
     "Get started": {"spawn": "spawn", "init": "member", "network": None, "run": "member"},
     "Train and compute": {"job": None, "model": None, "program": None, "task": None, "resource": None},
+    "Statistics": {"study": None, "stats": None},
     "Share data": {"data": None, "schema": None, "agreement": None, "contract": None, "privacy": None},
     "Monitor": {"status": "status", "doctor": "status", "web": "web"},
     "Audit": {"audit": "audit", "prove": "proof", "verify": "proof"},

@@ -4,6 +4,7 @@ import time
 
 import typer
 
+from node.api import DaemonRefused, Member
 from node.api.shapes import Status
 from node.app.admin.doctor import daemon_info
 from node.app.admin.doctor.snapshot import DaemonInfo
@@ -37,9 +38,22 @@ def status(context: typer.Context, json: Json = False) -> None:
         print_json(report)
         return
     daemon = daemon_info(dict(report))
-    print_table(f"{report['org']} in network {report['network']}", ["", ""], _status_rows(report, daemon))
+    rows = [*_status_rows(report, daemon), *call_member(context.obj, _waiting_rows)]
+    print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
         console.print(peers_table(daemon))
+
+
+async def _waiting_rows(member: Member) -> list[tuple[str, str]]:
+    try:
+        studies, queries = await member.studies.waiting()
+    except DaemonRefused:
+        # A daemon of an older release has no studies.
+        return []
+    return [
+        *(("study", f"{each['name']} waits for you: lepton study approve {each['id'][:8]}") for each in studies),
+        *(("query", f"{each['analyst']} waits for you: lepton stats approve {each['id'][:8]}") for each in queries),
+    ]
 
 
 def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:

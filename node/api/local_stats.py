@@ -1,0 +1,99 @@
+"""Statistical queries on a local file, with the arithmetic of a study and none of its disclosure rules."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from node.analytics.data.amending import with_cohort
+from node.analytics.data.choices import parse_choices
+from node.analytics.data.cohorts import select_cohort
+from node.analytics.data.drafting import local_plan
+from node.analytics.data.reading import read_rows
+from node.analytics.queries.local import run_locally
+from node.analytics.queries.registry import procedure_for
+from node.analytics.reports.build import build_report
+from node.analytics.spec.plan import SITE, Cohort, Plan
+from node.analytics.spec.query import Analysis
+from node.api.errors import InvalidArgument
+from node.api.queries import Queries
+from node.api.query_requests import QueryRequest
+from node.api.session import Session, run_in_thread
+from node.api.stats_result import StatsResult
+from node.api.studies import Studies
+from node.api.study_choice import plan_of
+from node.app.formats.studyfile import read_study_file
+from node.tables import TableSource, column_names, file_source
+from node.tables.read_as import parse_read_as
+
+
+class LocalStats(Queries):
+    """The queries of `member.stats`, on one file. Nothing is published, and no disclosure rule applies.
+
+    `study` is optional here. It may be a study file or an id, whose levels, missing codes and cohorts then apply.
+    """
+
+    def __init__(self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str]) -> None:
+        self._session = session
+        self._data = session.find_file(data)
+        self._options = tuple(read_as)
+        self._read_as = parse_read_as(read_as)
+        self._choices = parse_choices(missing=missing)
+
+    async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
+        if cohort is not None and not study:
+            raise InvalidArgument("a file has no cohorts: add --study with a study file or an id, or remove --cohort")
+        plan = await self._study_plan(study) if study else None
+        return await run_in_thread(lambda: self._compute(request, plan, cohort))
+
+    async def _validate(self, model: Path | str, study: str) -> StatsResult:
+        # Imported lazily: they load the learning code.
+        from node.api.models import read_model
+        from node.api.validation import validate_file
+
+        if study or self._choices.missing:
+            raise InvalidArgument("a model has its own columns and missing codes: remove --study and --missing")
+        content = await read_model(self._session, model)
+        folder = self._session.folder
+        result, analysis = await run_in_thread(lambda: validate_file(folder, content, self._data, self._options))
+        return StatsResult(build_report(result, analysis))
+
+    async def _study_plan(self, study: str) -> Plan:
+        if study.lower().endswith(".toml"):
+            return read_study_file(Path(study)).plan
+        return plan_of(await Studies(self._session).get(study))
+
+    def _compute(self, request: QueryRequest, plan: Plan | None, cohort: str | None) -> StatsResult:
+        source = file_source(self._data)
+        plan = plan or self._inferred_plan(source, request)
+        query = request.query(plan)
+        base = Cohort() if cohort is None else plan.cohort(cohort)
+        sites = (self._data.name,)
+        # Report a mistyped column before the rows are read.
+        procedure_for(Analysis(plan, query.model_copy(update={"cohort": next(iter(plan.cohorts))}), sites, False))
+        rows = read_rows(source, plan, self._choices, self._read_as)
+        incomplete = [name for name in query.complete_columns if name != SITE and not rows.frame.present(name).all()]
+        plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
+        analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
+        result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
+        return StatsResult(build_report(result, analysis), notes=_notes_on(query.columns, rows.notes, plan))
+
+    def _inferred_plan(self, source: TableSource, request: QueryRequest) -> Plan:
+        uses = request.uses([*column_names(source, read_as=self._read_as), SITE])
+        draft = local_plan(source, self._read_as, [name for name, is_factor in uses.items() if is_factor])
+        for name in uses:
+            if name in draft.left_out:
+                raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
+        if not uses or not uses.keys() <= {*draft.plan.columns, SITE}:
+            return draft.plan
+        # A flaw in a column that the query doesn't read must not stop it.
+        needed = {*uses, *self._choices.missing}
+        return _only(draft.plan, needed) if needed <= {*draft.plan.columns, SITE} else draft.plan
+
+
+def _only(plan: Plan, names: set[str]) -> Plan:
+    return plan.model_copy(update={"columns": {name: own for name, own in plan.columns.items() if name in names}})
+
+
+def _notes_on(columns: Sequence[str], notes: Sequence[str], plan: Plan) -> list[str]:
+    """The notes, except those about other columns."""
+    others = tuple(f"{name}:" for name in plan.columns if name not in columns)
+    return [note for note in notes if not note.startswith(others)]

@@ -1,0 +1,119 @@
+"""The eight statistical queries, which run in a study or on a local file."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.plan import Plan
+from node.analytics.spec.survival import KaplanMeier
+from node.api.query_requests import QueryRequest, columns, formula_columns
+from node.api.stats_result import StatsResult
+
+
+class Queries(ABC):
+    """What `member.stats` and `lepton.local_stats` have in common."""
+
+    @abstractmethod
+    async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult: ...
+
+    @abstractmethod
+    async def _validate(self, model: Path | str, study: str) -> StatsResult: ...
+
+    async def count(self, *, study: str = "", cohort: str | None = None) -> StatsResult:
+        """Count the rows."""
+        return await self._run(QueryRequest(lambda _: Count(), columns()), study, cohort)
+
+    async def table1(
+        self, variables: Sequence[str] = (), *, by: str | None = None, study: str = "", cohort: str | None = None
+    ) -> StatsResult:
+        """Describe a list of columns, or all of them, overall and for each level of `by`."""
+        names = (variables,) if isinstance(variables, str) else tuple(variables)
+
+        def build(plan: Plan) -> Table1:
+            return Table1(variables=names or tuple(name for name in plan.columns if name != by), by=by)
+
+        return await self._run(QueryRequest(build, columns(*names, factors=[by])), study, cohort)
+
+    async def crosstab(self, row: str, column: str, *, study: str = "", cohort: str | None = None) -> StatsResult:
+        """Cross-tabulate two categorical columns, and test their independence."""
+        request = QueryRequest(lambda _: Crosstab(row=row, column=column), columns(factors=[row, column]))
+        return await self._run(request, study, cohort)
+
+    async def histogram(
+        self, column: str, *, by: str | None = None, study: str = "", cohort: str | None = None
+    ) -> StatsResult:
+        """Count a numeric column's values between its cut points."""
+        request = QueryRequest(lambda _: Histogram(column=column, by=by), columns(column, factors=[by]))
+        return await self._run(request, study, cohort)
+
+    async def glm(
+        self,
+        formula: str,
+        *,
+        family: str = "gaussian",
+        robust: bool = False,
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+    ) -> StatsResult:
+        """Fit a generalized linear model. Check `json["converged"]`.
+
+        Args:
+            formula: The model in R's notation, such as `disease ~ age * sex`.
+            family: `gaussian`, `binomial` or `poisson`.
+            robust: Whether to report sandwich standard errors (HC0).
+            ref: The reference level of each column that should not use its first.
+            study: The study's id, or a prefix.
+            cohort: The name of one of the study's cohorts.
+        """
+        references = _as_text(ref)
+        request = QueryRequest(
+            lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
+            formula_columns(formula, references, is_binary=family == "binomial"),
+        )
+        return await self._run(request, study, cohort)
+
+    async def km(
+        self,
+        time: str,
+        event: str,
+        *,
+        by: str | None = None,
+        event_level: str | None = None,
+        study: str = "",
+        cohort: str | None = None,
+    ) -> StatsResult:
+        """Estimate Kaplan-Meier curves. `event_level` is the level of `event` that is one; by default, the second."""
+        request = QueryRequest(
+            lambda _: KaplanMeier(time=time, event=event, by=by, event_level=event_level),
+            columns(time, factors=[event, by]),
+        )
+        return await self._run(request, study, cohort)
+
+    async def cox(
+        self,
+        formula: str,
+        *,
+        ties: str = "efron",
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+    ) -> StatsResult:
+        """Fit a Cox model such as `Surv(time, event) ~ age`, stratified by site. `ties` is `efron` or `breslow`."""
+        references = _as_text(ref)
+        request = QueryRequest(
+            lambda plan: cox_query(formula, plan, ties=ties, references=references),
+            formula_columns(formula, references),
+        )
+        return await self._run(request, study, cohort)
+
+    async def validate(self, model: Path | str, *, study: str = "") -> StatsResult:
+        """Validate a training job's model on the sites' held-out rows. On a local file, `model` may also be a file."""
+        return await self._validate(model, study)
+
+
+def _as_text(references: Mapping[str, str] | None) -> dict[str, str]:
+    """Notebook users write levels such as 1 without quotes."""
+    return {name: str(level) for name, level in (references or {}).items()}

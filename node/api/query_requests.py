@@ -1,0 +1,50 @@
+"""An analyst's request, before it is bound to the plan of a study or of a local file."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from pydantic import ValidationError
+
+from node.analytics.spec.formula.syntax import parse_formula
+from node.analytics.spec.plan import Plan
+from node.analytics.spec.query import Query
+from node.api.errors import InvalidArgument
+from node.base.errors import describe_errors
+
+Uses = Callable[[Sequence[str]], Mapping[str, bool]]
+"""Given a file's column names: the columns that a query reads, and whether each must be categorical."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueryRequest:
+    """A query without its cohort."""
+
+    build: Callable[[Plan], Query]
+    uses: Uses
+
+    def query(self, plan: Plan) -> Query:
+        """Raises `AnalyticsError` and `InvalidArgument`."""
+        try:
+            return self.build(plan)
+        except ValidationError as error:
+            raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
+
+
+def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
+    """For a query that lists its columns."""
+    return lambda _: dict.fromkeys(names, False) | {name: True for name in factors if name is not None}
+
+
+def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: bool = False) -> Uses:
+    """For a regression. `is_binary` says whether its response has two levels."""
+
+    def uses(names: Sequence[str]) -> dict[str, bool]:
+        parsed = parse_formula(formula, names)
+        variables = [variable for term in parsed.terms for variable in term]
+        response = [] if parsed.response is None else [parsed.response.column]
+        factors = [variable.column for variable in variables if variable.transform == "factor"]
+        factors += [*parsed.strata, *parsed.survival[-1:], *references, *(response if is_binary else ())]
+        others = [*response, *parsed.survival, *(variable.column for variable in variables)]
+        return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
+
+    return uses

@@ -1,0 +1,72 @@
+"""The result of a statistical query."""
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from node.analytics.reports import output
+from node.analytics.reports.report import Report
+from node.api.errors import InvalidArgument
+
+
+class StatsResult:
+    """A query's result. It prints as text, and a notebook displays its tables and its figure."""
+
+    id: str | None
+    """The query's id; None for a local file."""
+    report: Report
+    """The tables, facts, warnings and figure."""
+
+    def __init__(
+        self, report: Report, id: str | None = None, *, notes: Sequence[str] = (), page: Callable[[], str] | None = None
+    ) -> None:
+        warnings = (*report.warnings, *notes)
+        self.id = id
+        self.report = replace(report, warnings=warnings, json={**report.json, "id": id, "warnings": list(warnings)})
+        self._page = page
+
+    @property
+    def json(self) -> dict[str, Any]:
+        """The document that the command prints with `--json`."""
+        return self.report.json
+
+    def text(self, width: int = 100) -> str:
+        """Return the result as the command prints it."""
+        return output.as_text(self.report, width=width)
+
+    def html(self) -> str:
+        """Return a self-contained page. If the query ran in a study, `lepton verify` can check it."""
+        return output.render(self.report, "html").decode() if self._page is None else self._page()
+
+    def save(self, path: Path | str) -> None:
+        """Write or replace a file, in the format of its suffix: .csv, .xlsx, .svg, .html, .txt or .json."""
+        path = Path(path)
+        require_savable(path)
+        output.save(self.report, path, page=self.html() if output.format_of(path) == "html" else None)
+
+    def to_pandas(self, table: int = 0) -> Any:
+        """Return one of `report.tables` as a pandas data frame, with numbers at full precision. Needs pandas."""
+        try:
+            pandas = import_module("pandas")
+        except ImportError as error:
+            raise ImportError("to_pandas() needs pandas: run `pip install pandas`, or use `.json`") from error
+        chosen = self.report.tables[table]
+        return pandas.DataFrame([[cell.value for cell in row] for row in chosen.rows], columns=list(chosen.header))
+
+    def __repr__(self) -> str:
+        return self.text()
+
+    def _repr_html_(self) -> str:
+        return output.as_fragment(self.report)
+
+
+def require_savable(path: Path) -> None:
+    """Raise `AnalyticsError` or `InvalidArgument` if a result cannot be saved under this name."""
+    output.format_of(path)
+    if not path.parent.is_dir():
+        raise InvalidArgument(f"cannot write {path}: there is no folder {path.parent}")
+    if path.is_dir() or not os.access(path.parent, os.W_OK):
+        raise InvalidArgument(f"cannot write {path}: it is a folder, or its folder is read-only")

@@ -1,0 +1,331 @@
+"""Studies: drafting, proposing, approving, amending and ending a statistical analysis plan."""
+
+import builtins
+import datetime
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from node.analytics.data.choices import NO_CHOICES, Choices, parse_choices
+from node.api.arguments import check_reason, parse_digest
+from node.api.errors import InvalidArgument
+from node.api.session import Question, Session, accepted, run_in_thread
+from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
+from node.api.study_choice import current_study, plan_of, short
+from node.app.folder.settings import Folder
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import studies
+from node.operator import DaemonRefused, Outcome, topics
+
+if TYPE_CHECKING:
+    from node.app.formats.studyfile import StudyFile
+
+
+@dataclass(frozen=True, slots=True)
+class StudyDraft:
+    """A study drafted from one site's rows."""
+
+    text: str
+    """The study file, in TOML."""
+    notes: tuple[str, ...]
+    """What to review. They may name rare values, so keep them private."""
+
+
+class Studies:
+    """Studies, in which analysts run `member.stats` queries. See docs/statistics.md.
+
+    Methods identify a study by its id or a unique prefix. Where that is optional, the default is the latest version of
+    this member's only study.
+
+    Example::
+
+        Path("study.toml").write_text((await member.studies.draft("rows.csv")).text)
+        proposed = await member.studies.propose("study.toml")
+        await member.studies.approve(proposed.id, "rows.csv")
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def list(self) -> builtins.list[StudySummary]:
+        """List the 200 most recent studies, newest first."""
+        return await self._session.client.query(topics.STUDIES)
+
+    async def get(self, study: str = "") -> Study:
+        """Return a study with its plan and its most recent queries."""
+        id_ = await self._session.find("study", study or current_study(await self.list(), self._session.settings.org))
+        return await self._session.client.query(topics.STUDY, study=id_.hex())
+
+    async def file(self, study: str = "") -> str:
+        """Return a study's file, to edit for `amend`."""
+        from node.app.formats.studyfile import study_text
+
+        return study_text(_file_of(await self.get(study)))
+
+    async def waiting(self) -> tuple[builtins.list[StudySummary], builtins.list[QuerySummary]]:
+        """Return the studies and the queries that wait for this member's operator."""
+        org = self._session.settings.org
+        own = [study for study in await self.list() if org in study["owners"]]
+        active = [await self.get(study["id"]) for study in own if study["state"] == "active"]
+        return (
+            [study for study in own if study["state"] == "proposed" and org in study["awaited"]],
+            [query for study in active for query in study["queries"] if query["decision"]],
+        )
+
+    async def draft(
+        self,
+        table: Path | str,
+        *,
+        name: str = "",
+        owners: Sequence[str] = (),
+        analysts: Sequence[str] = (),
+        read_as: Sequence[str] = (),
+    ) -> StudyDraft:
+        """Draft a study without publishing it. Works without the daemon.
+
+        Args:
+            table: The rows from which to infer the columns, their missing codes and the cohorts.
+            name: The name that other members see.
+            owners: The members with data. Defaults to all.
+            analysts: The members that may query. Defaults to the proposer.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
+        """
+        # Imported lazily: they load pyarrow.
+        from node.analytics.data.drafting import draft_plan
+        from node.app.formats.studyfile import new_study, study_text
+        from node.tables import file_source
+        from node.tables.read_as import parse_read_as
+
+        path = self._session.find_file(Path(table))
+        draft = await run_in_thread(lambda: draft_plan(file_source(path), parse_read_as(read_as)))
+        study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
+        return StudyDraft(study_text(study, draft), draft.notes)
+
+    async def propose(self, file: Path | str) -> Outcome:
+        """Propose a study. The file's contents, except comments, become permanently visible to all members.
+
+        The outcome's `id` is the study's. Raises `StudyFileError` if the file is invalid.
+        """
+        from node.app.formats.studyfile import read_study_file
+
+        terms = await self._terms(read_study_file(Path(file)), None)
+        return await self._session.submit(studies.CONTRACT, "propose", terms)
+
+    async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
+        """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
+        async with self._approval(study, data, **options) as (review, _):
+            return review
+
+    async def approve(
+        self,
+        study: str,
+        data: Path | str = "",
+        *,
+        data_set: str = "",
+        basis: str = "",
+        missing: Sequence[str] = (),
+        omit: Sequence[str] = (),
+        drop_incomplete: Sequence[str] = (),
+        drop_undeclared: Sequence[str] = (),
+        trim_cohorts: bool = False,
+    ) -> Outcome:
+        """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
+
+        Without data, an amendment reuses the data and the options of the study that it amends.
+
+        Args:
+            study: The study's id or a unique prefix.
+            data: A table. One outside the member's folder is first encrypted into the vault.
+            data_set: A data set in the vault, instead of `data`.
+            basis: The id of the grant for another member's data set. Defaults to any valid grant.
+            missing: This site's own missing codes, each as `COLUMN=CODE`.
+            omit: Columns that count as missing in every row.
+            drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
+            drop_undeclared: Columns whose rows with an undeclared level are dropped from the whole study.
+            trim_cohorts: Whether to exclude a few more rows from a cohort instead of vetoing it.
+
+        Raises:
+            DaemonRefused: The data doesn't fit the plan. The message lists each problem with its remedy.
+        """
+        from node.api.study_text import disclosures
+
+        details = await self.get(study)
+        async with self._approval(
+            details["id"],
+            data,
+            data_set=data_set,
+            basis=basis,
+            missing=missing,
+            omit=omit,
+            drop_incomplete=drop_incomplete,
+            drop_undeclared=drop_undeclared,
+            trim_cohorts=trim_cohorts,
+        ) as (review, submit):
+            if review["problems"]:
+                raise DaemonRefused("\n".join(review["problems"]))
+            published = (("rows", f"{review['rows']:,}"), ("incomplete", ", ".join(review["incomplete"]) or "none"))
+            words = f"Approve study {short(details['id'])} and answer its queries with your data?"
+            notes = (*review["notes"], *disclosures(details))
+            self._session.confirm(Question(published, "your approval", words=words, notes=notes))
+            return accepted(await submit())
+
+    async def amend(
+        self,
+        study: str = "",
+        *,
+        file: Path | str | None = None,
+        data: Path | str | None = None,
+        read_as: Sequence[str] = (),
+        without: Sequence[str] = (),
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        complete: Sequence[str] = (),
+        levels: Sequence[str] = (),
+        numeric: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        cuts: Sequence[str] = (),
+        time_grids: Sequence[str] = (),
+        exposures: Sequence[str] = (),
+    ) -> Outcome:
+        """Propose a new version of a study, which replaces it once all owners have approved that.
+
+        It has a fresh quota, and another year if the study has expired. The outcome's `notes` list the changes.
+
+        Args:
+            study: The study's id or a unique prefix.
+            file: An edited study file. The other arguments apply to it.
+            data: A table whose levels and resolutions to add, after confirmation.
+            read_as: Overrides for parsing `data`.
+            without: Data owners to leave out of a study that has ended.
+            cohort: The name of a cohort to add.
+            where: Its conditions, such as `age >= 65`.
+            complete: The columns in which it has no missing values.
+            levels: Levels to add, each as `COLUMN=LEVEL`.
+            numeric: Categorical columns to make numeric.
+            missing: Missing codes to add, each as `COLUMN=CODE`.
+            cuts: New cut points, each as `COLUMN=18,40,65` or `COLUMN=FROM:TO:STEP`.
+            time_grids: New survival times, in the same form.
+            exposures: Columns to permit in `offset(log(column))`.
+        """
+        # Imported lazily: they load pyarrow.
+        from node.analytics.data.amending import amend, fit_to_data
+        from node.api.study_text import changes
+        from node.app.formats.studyfile import read_study_file
+        from node.tables import file_source
+        from node.tables.read_as import parse_read_as
+
+        session, details = self._session, await self.get(study)
+        base = await self._renewed(details) if file is None else read_study_file(Path(file))
+        if strangers := [org for org in without if org not in base.owners]:
+            raise InvalidArgument(f"{strangers[0]} is not a data owner; the owners are {', '.join(base.owners)}")
+        owners = tuple(org for org in base.owners if org not in without)
+        if without and not owners:
+            raise InvalidArgument("a study needs at least one data owner")
+        plan = amend(base.plan, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
+        notes: Sequence[str] = ()
+        if data is not None:
+            source = file_source(session.find_file(Path(data)))
+            plan, notes = await run_in_thread(partial(fit_to_data, plan, source, parse_read_as(read_as)))
+        plan = amend(plan, cohort=cohort, where=where, complete=complete, exposures=exposures)
+        terms = await self._terms(base.model_copy(update={"plan": plan, "owners": owners}), details["id"])
+        changed = [] if details["plan"] is None else changes(plan_of(details), plan)
+        if data is not None:
+            if not changed and file is None:
+                raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
+            session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
+        outcome = await session.submit(studies.CONTRACT, "propose", terms)
+        return replace(outcome, notes=(*notes, *(f"Changed {label}: {text}" for label, text in changed)))
+
+    async def refuse(self, study: str, why: str) -> Outcome:
+        """Refuse a proposed study as a data owner, which ends it. All members can read `why`."""
+        check_reason(why)
+        id_ = await self._session.find("study", study)
+        return await self._session.submit(studies.CONTRACT, "refuse", studies.Refuse(id_, why))
+
+    async def withdraw(self, study: str, why: str = "") -> Outcome:
+        """End a study as a data owner or its proposer. The others can continue with an amendment."""
+        check_reason(why)
+        id_ = await self._session.find("study", study)
+        return await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
+
+    async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
+        session = self._session
+        if (await session.client.status())["protocol"] < studies.STUDIES_SINCE:
+            raise InvalidArgument(
+                f"a study needs protocol version {studies.STUDIES_SINCE}; to adopt it, run: lepton network upgrade"
+            )
+        members = [OrgId(org) for org in await session.require_members([*study.owners, *study.analysts])]
+        terms = study.terms(members, session.settings.org_id, None if amends is None else parse_digest(amends, "study"))
+        if refusal := studies.why_not_terms(terms, members, time_ms=time.time_ns() // 1_000_000):
+            raise InvalidArgument(refusal.reason)
+        return terms
+
+    async def _renewed(self, study: Study) -> "StudyFile":
+        """The study without former members, and with a new expiry if that has passed."""
+        from node.app.formats.studyfile import TERM
+
+        file, members = _file_of(study), await self._session.require_members(())
+        return file.model_copy(
+            update={
+                "owners": tuple(org for org in file.owners if org in members),
+                "analysts": tuple(org for org in file.analysts if org in members),
+                "expires": file.expires if study["state"] != "expired" and file.expires >= _today() else _today() + TERM,
+            }
+        )
+
+    @asynccontextmanager
+    async def _approval(
+        self, study: str, data: Path | str, *, data_set: str = "", basis: str = "", **options: Any
+    ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
+        """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
+        # Imported lazily: loads pyarrow.
+        from node.app.folder.data_import import needs_vault, readable_rows
+
+        if data and data_set:
+            raise InvalidArgument("specify the data with either --data FILE or --dataset NAME")
+        if basis and not data_set:
+            raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
+        if data and Path(data).is_dir():
+            raise InvalidArgument(f"{data} is a folder, but a study needs a table")
+        session, choices = self._session, parse_choices(**options)
+        id_ = await session.find("study", study)
+        with ExitStack() as stack:
+            file, name = "", session.full_name(data_set) if data_set else ""
+            if data:
+                vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
+                readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
+                rows = await run_in_thread(lambda: stack.enter_context(readable))
+                file, name = rows.file, rows.data_set
+            selection: dict[str, Any] = {
+                "data_set": name,
+                "basis": parse_digest(basis, "request") if basis else b"",
+                "choices": "" if choices == NO_CHOICES else choices.model_dump_json(),
+            }
+            review = await session.client.review_study(id_, file, **selection)
+            yield review, partial(session.client.approve_study, id_, file, **selection)
+
+
+def _file_of(study: Study) -> "StudyFile":
+    from node.analytics.spec.plan import encode_plan
+    from node.app.formats.studyfile import from_terms
+
+    return from_terms(
+        studies.StudyTerms(
+            study["name"],
+            study["purpose"],
+            tuple(map(OrgId, study["owners"])),
+            tuple(map(OrgId, study["analysts"])),
+            tuple(study["kinds"]),
+            study["quota"],
+            study["expires_ms"] or 0,
+            encode_plan(plan_of(study)),
+        )
+    )
+
+
+def _today() -> datetime.date:
+    return datetime.datetime.now(datetime.UTC).date()

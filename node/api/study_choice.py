@@ -1,0 +1,83 @@
+"""Chooses the study that a command means if it names none. All functions raise `InvalidArgument`."""
+
+from collections.abc import Sequence
+
+from node.analytics.spec.plan import Plan, parse_plan
+from node.api.errors import InvalidArgument
+from node.api.shapes import Study, StudySummary
+
+OPEN = ("proposed", "active", "expired")
+
+
+def short(id_: str) -> str:
+    """The prefix by which messages name a study or a query."""
+    return id_[:8]
+
+
+def plan_of(study: Study) -> Plan:
+    """The study's plan."""
+    if study["plan"] is None:
+        raise InvalidArgument(
+            f"the plan of study {short(study['id'])} is invalid, or from a newer version of Lepton; ask "
+            f"{study['proposer']} to replace it with: lepton study amend {short(study['id'])} --file FILE"
+        )
+    return parse_plan(study["plan"])
+
+
+def why_unusable(study: StudySummary, org: str) -> str:
+    """Why this member cannot query the study now, and what to do; empty if it can."""
+    id_ = short(study["id"])
+    amend = f"to continue, run: lepton study amend {id_}"
+    if study["superseded_by"] is not None:
+        return f"study {id_} was amended; use --study {short(study['superseded_by'])}"
+    if org not in study["analysts"]:
+        return f"{org} is not an analyst of study {id_}; an amendment can add it to `analysts`"
+    if study["state"] == "proposed":
+        return f"study {id_} is waiting for {', '.join(study['awaited'])} to run: lepton study approve {id_}"
+    if study["state"] == "expired":
+        return f"study {id_} has expired; {amend}"
+    if study["state"] != "active":
+        return f"study {id_} has ended ({study['reason']}); {amend}"
+    if study["used"] >= study["quota"]:
+        return f"study {id_} has used its quota of {study['quota']} queries; {amend}"
+    return ""
+
+
+def study_to_query(studies: Sequence[StudySummary], org: str) -> str:
+    """The id of the only study that this member can query."""
+    usable = [study for study in studies if not why_unusable(study, org)]
+    if not usable and (latest := _latest(studies, org)):
+        raise InvalidArgument(why_unusable(latest[0], org))
+    return _only(usable, "with --study", "; to query a file, add --data FILE")
+
+
+def current_study(studies: Sequence[StudySummary], org: str) -> str:
+    """The id of the latest version of this member's only study."""
+    return _only(_latest(studies, org), "by its id", "")
+
+
+def _latest(studies: Sequence[StudySummary], org: str) -> list[StudySummary]:
+    """This member's open studies, or else its ended ones, without those that another of them amends."""
+    own = [
+        study
+        for study in studies
+        if org in (study["proposer"], *study["owners"], *study["analysts"]) and study["superseded_by"] is None
+    ]
+    candidates = [study for study in own if study["state"] in OPEN] or own
+    parents = {study["id"]: study["amends"] for study in studies}
+    amended = set()
+    for study in candidates:
+        parent = study["amends"]
+        while parent is not None:
+            amended.add(parent)
+            parent = parents.get(parent)
+    return [study for study in candidates if study["id"] not in amended]
+
+
+def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:
+    if not studies:
+        raise InvalidArgument(f"this member is in no study: draft one with `lepton study new`{advice}")
+    if len(studies) > 1:
+        names = ", ".join(f"{short(study['id'])} ({study['name']})" for study in studies[:10])
+        raise InvalidArgument(f"there are several studies; choose one {how}: {names}")
+    return studies[0]["id"]

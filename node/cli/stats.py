@@ -1,0 +1,346 @@
+"""`lepton stats`: federated statistics in a study, or on a local file."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from node.api import Member, QueryBlocked, QueryFailed
+from node.cli.common import (
+    CommandError,
+    Json,
+    call_member,
+    console,
+    print_json,
+    print_note,
+    print_text,
+    publish,
+    sanitize,
+)
+from node.cli.table import ReadAs
+
+if TYPE_CHECKING:
+    # For annotations only: they load numpy.
+    from node.api.queries import Queries
+    from node.api.stats_result import StatsResult
+
+commands = typer.Typer(
+    no_args_is_help=True,
+    help="""Run federated statistics: cohort tables, regressions and survival curves.
+
+    Queries run in a study: see `lepton study`. To try one on your own file, without a network, add `--data FILE`.""",
+)
+
+QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
+Study = Annotated[
+    str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
+]
+Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
+Data = Annotated[Path | None, typer.Option(help="Run on this local file instead. Needs no daemon; publishes nothing.")]
+Missing = Annotated[
+    list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
+]
+Out = Annotated[
+    list[Path] | None,
+    typer.Option("--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."),
+]
+By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
+Ref = Annotated[
+    list[str] | None,
+    typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """The options that select a local file."""
+
+    data: Path | None
+    missing: Sequence[str] | None
+    read_as: Sequence[str] | None
+
+    def queries(self, member: Member) -> "Queries":
+        if self.data is not None:
+            return member.stats.on_file(self.data, read_as=self.read_as or (), missing=self.missing or ())
+        if self.missing or self.read_as:
+            raise CommandError("--missing and --read-as apply only to --data; a study declares its missing codes")
+        return member.stats
+
+
+@commands.command()
+def count(
+    context: typer.Context,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Count the rows of a cohort.
+
+    Example: lepton stats count
+    """
+    _run(context, _Source(data, missing, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json)
+
+
+@commands.command()
+def table1(
+    context: typer.Context,
+    columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
+    by: By = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Describe a cohort: means, quartiles, percentages and standardized mean differences.
+
+    Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
+    """
+    source = _Source(data, missing, read_as)
+    _run(context, source, lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort), out, json)
+
+
+@commands.command()
+def crosstab(
+    context: typer.Context,
+    row: Annotated[str, typer.Argument(help="The categorical column whose levels are the rows.")],
+    column: Annotated[str, typer.Argument(help="The one whose levels are the columns.")],
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Cross-tabulate two columns, with a chi-square or Fisher test.
+
+    Example: lepton stats crosstab sex disease
+    """
+    source = _Source(data, missing, read_as)
+    _run(context, source, lambda stats: stats.crosstab(row, column, study=study, cohort=cohort), out, json)
+
+
+@commands.command()
+def histogram(
+    context: typer.Context,
+    column: Annotated[str, typer.Argument(help="A numeric column.")],
+    by: By = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Count a column's values between the study's cut points.
+
+    Example: lepton stats histogram age --by sex --out age.svg
+    """
+    source = _Source(data, missing, read_as)
+    _run(context, source, lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort), out, json)
+
+
+@commands.command()
+def glm(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
+    robust: Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")] = False,
+    ref: Ref = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Fit a linear, logistic or Poisson regression.
+
+    Example: lepton stats glm "disease ~ age + sex + log(cholesterol)" --family binomial --out fit.html
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.glm(formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort)
+
+    _run(context, _Source(data, missing, read_as), fit, out, json)
+
+
+@commands.command()
+def km(
+    context: typer.Context,
+    time: Annotated[str, typer.Option(help="The column with the time to the event or to censoring.")],
+    event: Annotated[str, typer.Option(help="The column that says whether the event occurred.")],
+    by: By = None,
+    event_level: Annotated[
+        str | None, typer.Option(help="The level of --event that is an event. Default: the second of two.")
+    ] = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Estimate Kaplan-Meier curves and median survival, with a log-rank test.
+
+    Example: lepton stats km --time days --event died --by arm --out km.svg
+    """
+
+    def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort)
+
+    _run(context, _Source(data, missing, read_as), estimate, out, json)
+
+
+@commands.command()
+def cox(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    ties: Annotated[str, typer.Option(help="The method for tied times: efron or breslow.")] = "efron",
+    ref: Ref = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    data: Data = None,
+    missing: Missing = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Fit a Cox proportional hazards model, stratified by site.
+
+    Example: lepton stats cox "Surv(days, died) ~ age + arm"
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.cox(formula, ties=ties, ref=_references(ref), study=study, cohort=cohort)
+
+    _run(context, _Source(data, missing, read_as), fit, out, json)
+
+
+@commands.command()
+def validate(
+    context: typer.Context,
+    model: Annotated[str, typer.Argument(help="A finished training job's id, or a prefix. With --data, also a file.")],
+    study: Study = "",
+    data: Data = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Validate a trained model on all sites' held-out rows: AUC and calibration, or R².
+
+    Example: lepton stats validate 3f9a --out calibration.svg
+    """
+    _run(context, _Source(data, None, read_as), lambda stats: stats.validate(model, study=study), out, json)
+
+
+@commands.command()
+def show(context: typer.Context, query: QueryId, out: Out = None, json: Json = False) -> None:
+    """Print or save an earlier query's result, without using the quota.
+
+    Waits if the query is still running. `lepton study show` lists the queries.
+
+    Example: lepton stats show 7d20 --out fit.html
+    """
+    _present(context, lambda member: member.stats.result(query), out or (), json)
+
+
+@commands.command()
+def cancel(context: typer.Context, query: QueryId, json: Json = False) -> None:
+    """End a query that you asked. It still counts against the quota.
+
+    Example: lepton stats cancel 7d20
+    """
+    publish(context.obj, lambda member: member.stats.cancel(query), json=json, done=f"Cancelled query {query[:8]}.")
+
+
+@commands.command()
+def approve(
+    context: typer.Context,
+    query: QueryId,
+    yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Approve a query of a kind that its study does not permit automatically.
+
+    The disclosure rules still apply. `lepton status` lists the queries that wait for you.
+
+    Example: lepton stats approve 7d20
+    """
+    done = f"Approved query {query[:8]}."
+    publish(context.obj, lambda member: member.stats.approve(query), yes=yes, json=json, done=done)
+
+
+@commands.command()
+def refuse(
+    context: typer.Context,
+    query: QueryId,
+    why: Annotated[str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")],
+    json: Json = False,
+) -> None:
+    """Refuse a query that waits for you, which ends it.
+
+    Example: lepton stats refuse 7d20 --why "not in the protocol"
+    """
+    publish(context.obj, lambda member: member.stats.refuse(query, why), json=json, done=f"Refused query {query[:8]}.")
+
+
+def _references(options: Sequence[str] | None) -> dict[str, str]:
+    from node.analytics.data.choices import by_column
+
+    levels = by_column("--ref", "LEVEL", options or ())
+    if repeated := [name for name in levels if len(set(levels[name])) > 1]:
+        raise CommandError(f"--ref names several levels of {repeated[0]}; choose one")
+    return {name: levels[name][0] for name in levels}
+
+
+def _run(
+    context: typer.Context,
+    source: _Source,
+    query: Callable[["Queries"], Awaitable["StatsResult"]],
+    out: Sequence[Path] | None,
+    json: bool,
+) -> None:
+    inputs = [] if source.data is None else [source.data.resolve(), (context.obj.dir / source.data).resolve()]
+    if overwritten := [path for path in out or () if path.resolve() in inputs]:
+        raise CommandError(f"--out would replace the data in {overwritten[0]}; choose another name")
+    _present(context, lambda member: query(source.queries(member)), out or (), json)
+
+
+def _present(
+    context: typer.Context, get: Callable[[Member], Awaitable["StatsResult"]], out: Sequence[Path], json: bool
+) -> None:
+    from node.api.stats_result import require_savable
+
+    for path in out:
+        require_savable(path)
+    try:
+        result = call_member(context.obj, get)
+    except QueryFailed as error:
+        if json:
+            rule = error.rule if isinstance(error, QueryBlocked) else None
+            print_json({"error": sanitize(str(error)), "id": error.query, "rule": rule})
+        raise
+    if json:
+        print_json(result.json)
+    else:
+        print_text(result.text(console.width))
+        if result.id is not None:
+            print_text(f"\nTo save this result later, run: lepton stats show {result.id[:8]} --out FILE")
+    for path in out:
+        result.save(path)
+        print_note(f"Saved {path}")
+    if result.json.get("converged") is False:
+        raise CommandError("the model did not converge, so it has no estimates; see the warning above")
