@@ -64,7 +64,9 @@ def local_stats(data: Path | str, *, read_as: Sequence[str] = (), missing: Seque
 
         lepton.local_stats("rows.csv").glm("disease ~ age + sex", family="binomial")
     """
-    return blocking(Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing))
+    return blocking(
+        Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing)
+    )
 
 
 def blocking(value: Any) -> Any:

@@ -3,13 +3,12 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.analytics.data.amending import with_cohort
-from node.analytics.data.choices import parse_choices
+from node.analytics.data.amending import only_columns, with_cohort
+from node.analytics.data.choices import Choices, parse_choices
 from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import local_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.queries.local import run_locally
-from node.analytics.queries.registry import procedure_for
 from node.analytics.reports.build import build_report
 from node.analytics.spec.plan import SITE, Cohort, Plan
 from node.analytics.spec.query import Analysis
@@ -61,39 +60,27 @@ class LocalStats(Queries):
             return read_study_file(Path(study)).plan
         return plan_of(await Studies(self._session).get(study))
 
-    def _compute(self, request: QueryRequest, plan: Plan | None, cohort: str | None) -> StatsResult:
-        source = file_source(self._data)
-        plan = plan or self._inferred_plan(source, request)
-        query = request.query(plan)
-        base = Cohort() if cohort is None else plan.cohort(cohort)
-        sites = (self._data.name,)
-        # Report a mistyped column before the rows are read.
-        procedure_for(Analysis(plan, query.model_copy(update={"cohort": next(iter(plan.cohorts))}), sites, False))
-        rows = read_rows(source, plan, self._choices, self._read_as)
-        incomplete = [name for name in query.complete_columns if name != SITE and not rows.frame.present(name).all()]
+    def _compute(self, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
+        source, sites = file_source(self._data), (self._data.name,)
+        plan = declared or self._inferred_plan(source, request)
+        query, base = request.query(plan), Cohort() if cohort is None else plan.cohort(cohort)
+        choices = self._choices
+        if declared is None:
+            # A flaw in a column that the query doesn't read must not stop it.
+            codes = {name: own for name, own in choices.missing.items() if plan.column(name) and name in query.columns}
+            plan, choices = only_columns(plan, query.columns), Choices(missing=codes)
+        rows = read_rows(source, plan, choices, self._read_as)
+        needed = [name for name in query.complete_columns if name != SITE and plan.column(name)]
+        incomplete = [name for name in needed if not rows.frame.present(name).all()]
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
-        return StatsResult(build_report(result, analysis), notes=_notes_on(query.columns, rows.notes, plan))
+        return StatsResult(build_report(result, analysis), notes=rows.notes)
 
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> Plan:
-        uses = request.uses([*column_names(source, read_as=self._read_as), SITE])
+        uses = request.uses([*column_names(source, self._read_as), SITE])
         draft = local_plan(source, self._read_as, [name for name, is_factor in uses.items() if is_factor])
         for name in uses:
             if name in draft.left_out:
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
-        if not uses or not uses.keys() <= {*draft.plan.columns, SITE}:
-            return draft.plan
-        # A flaw in a column that the query doesn't read must not stop it.
-        needed = {*uses, *self._choices.missing}
-        return _only(draft.plan, needed) if needed <= {*draft.plan.columns, SITE} else draft.plan
-
-
-def _only(plan: Plan, names: set[str]) -> Plan:
-    return plan.model_copy(update={"columns": {name: own for name, own in plan.columns.items() if name in names}})
-
-
-def _notes_on(columns: Sequence[str], notes: Sequence[str], plan: Plan) -> list[str]:
-    """The notes, except those about other columns."""
-    others = tuple(f"{name}:" for name in plan.columns if name not in columns)
-    return [note for note in notes if not note.startswith(others)]
+        return draft.plan

@@ -6,15 +6,18 @@ from types import TracebackType
 from typing import Self
 
 from node.api.member import Member
-from node.api.session import run_in_thread
-from node.local.plan import member_names, partition_rows, read_scenario, write_job
+from node.api.session import run_in_thread, warn
+from node.base.errors import ExplainedError
+from node.local.plan import Scenario, Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ProcessCluster
+from node.local.study import has_tables, start_study
 
 
 class Practice:
     """A local test network: several members on this machine, each with a daemon and a partition of a real data set.
 
     Each member's training data is `data/train.csv` in its folder. `job` is the path of the scenario's job file.
+    If the data suits one, the network has an approved study of it, in which every member can run `stats` queries.
 
     Args:
         scenario: The name of a built-in scenario, or the folder of a custom one.
@@ -38,13 +41,20 @@ class Practice:
         self.job = self.folder / "job.json"
         self.members: dict[str, Member] = {}
         """A client for each member, by name. Filled by `start`."""
+        self.study: str | None = None
+        """The id of the study. Set by `start`."""
         self._cluster: ProcessCluster | None = None
 
     async def start(self) -> Self:
         """Create the network, start the daemons and wait until they are connected. Raises `ClusterError`."""
-        self._cluster = await run_in_thread(self._create_cluster)
+        self._cluster, scenario, shares = await run_in_thread(self._create_cluster)
         self.members = {org: Member(self._cluster.folder(org)) for org in self._cluster.orgs}
         await self._cluster.start()
+        if has_tables(shares):
+            try:
+                self.study, _ = await start_study(self._cluster, scenario, shares)
+            except ExplainedError as error:
+                warn(f"The network has no study for statistics: {error}")
         return self
 
     async def stop(self) -> None:
@@ -56,13 +66,12 @@ class Practice:
         if self._temporary is not None:
             self._temporary.cleanup()
 
-    def _create_cluster(self) -> ProcessCluster:
+    def _create_cluster(self) -> tuple[ProcessCluster, Scenario, list[Share]]:
         scenario, _ = write_job(read_scenario(self._scenario), self.folder, seed=0)
         members = member_names(scenario, self._count)
         cluster = ProcessCluster(self.folder, [org for org, _ in members])
         cluster.found(scenario.name)
-        partition_rows(scenario, members, self.folder, seed=0)
-        return cluster
+        return cluster, scenario, partition_rows(scenario, members, self.folder, seed=0)
 
     async def __aenter__(self) -> Self:
         try:

@@ -106,7 +106,7 @@ class Stats(Queries):
         # Imported lazily: loads the learning code.
         from node.api.validation import validation_query
 
-        if isinstance(model, Path) or model.endswith(".safetensors"):
+        if not isinstance(model, str) or model.endswith(".safetensors"):
             raise InvalidArgument(
                 "a study validates only a model that its members trained together: give the job's id, or add --data "
                 "FILE to validate this model on your own rows"
@@ -127,7 +127,7 @@ class Stats(Queries):
         id_ = (await self._session.submit(studies.CONTRACT, "ask", call)).id
         if query.kind not in study["kinds"]:
             self._session.say(
-                f"The study does not permit {query.kind} automatically. Within ten minutes, each data owner must "
+                f"The study does not permit {query.kind} automatically. Each data owner must "
                 f"run: lepton stats approve {short(id_)}"
             )
         return await self._result(id_, notes)
@@ -142,9 +142,9 @@ class Stats(Queries):
         except DaemonUnreachable as error:
             raise DaemonUnreachable(f"{error}. The query then continues. {later}") from error
         if summary["digest"] is None:
+            if summary["rule"] is not None:
+                raise QueryBlocked(id_, summary["rule"], summary["advice"])
             reason = f": {summary['reason']}" if summary["reason"] else ""
-            if summary["state"] == "withheld":
-                raise QueryBlocked(id_, summary["reason"], "")
             raise QueryFailed(id_, f"query {short(id_)} has no result ({summary['state']}){reason}")
         final = await self._session.client.query_result(bytes.fromhex(id_))
         if final["result"] is None:
@@ -170,7 +170,8 @@ class Stats(Queries):
 
 def _waiting_for(query: QuerySummary) -> str:
     what = "to approve it" if query["state"] == "waiting" else "to compute its sums"
-    return f"Query {short(query['id'])} is waiting for {', '.join(query['awaited'])} {what}." if query["awaited"] else ""
+    names = ", ".join(query["awaited"])
+    return names and f"Query {short(query['id'])} is waiting for {names} {what}."
 
 
 def _page(folder: Path, id_: str, state: str) -> str:

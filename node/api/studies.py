@@ -4,20 +4,19 @@ import builtins
 import datetime
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.analytics.data.choices import NO_CHOICES, Choices, parse_choices
+from node.analytics.data.choices import parse_choices
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, plan_of, short
-from node.app.folder.settings import Folder
-from node.base.types import Digest, OrgId
+from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.operator import DaemonRefused, Outcome, topics
 
@@ -127,6 +126,7 @@ class Studies:
         *,
         data_set: str = "",
         basis: str = "",
+        read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
         omit: Sequence[str] = (),
         drop_incomplete: Sequence[str] = (),
@@ -142,6 +142,7 @@ class Studies:
             data: A table. One outside the member's folder is first encrypted into the vault.
             data_set: A data set in the vault, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: This site's own missing codes, each as `COLUMN=CODE`.
             omit: Columns that count as missing in every row.
             drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
@@ -159,6 +160,7 @@ class Studies:
             data,
             data_set=data_set,
             basis=basis,
+            read_as=read_as,
             missing=missing,
             omit=omit,
             drop_incomplete=drop_incomplete,
@@ -273,13 +275,22 @@ class Studies:
             update={
                 "owners": tuple(org for org in file.owners if org in members),
                 "analysts": tuple(org for org in file.analysts if org in members),
-                "expires": file.expires if study["state"] != "expired" and file.expires >= _today() else _today() + TERM,
+                "expires": file.expires
+                if study["state"] != "expired" and file.expires >= _today()
+                else _today() + TERM,
             }
         )
 
     @asynccontextmanager
     async def _approval(
-        self, study: str, data: Path | str, *, data_set: str = "", basis: str = "", **options: Any
+        self,
+        study: str,
+        data: Path | str,
+        *,
+        data_set: str = "",
+        basis: str = "",
+        read_as: Sequence[str] = (),
+        **options: Any,
     ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
         """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
         # Imported lazily: loads pyarrow.
@@ -289,7 +300,7 @@ class Studies:
             raise InvalidArgument("specify the data with either --data FILE or --dataset NAME")
         if basis and not data_set:
             raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
-        if data and Path(data).is_dir():
+        if data and await run_in_thread(Path(data).is_dir):
             raise InvalidArgument(f"{data} is a folder, but a study needs a table")
         session, choices = self._session, parse_choices(**options)
         id_ = await session.find("study", study)
@@ -303,7 +314,8 @@ class Studies:
             selection: dict[str, Any] = {
                 "data_set": name,
                 "basis": parse_digest(basis, "request") if basis else b"",
-                "choices": "" if choices == NO_CHOICES else choices.model_dump_json(),
+                "choices": choices.model_dump(mode="json"),
+                "read_as": read_as,
             }
             review = await session.client.review_study(id_, file, **selection)
             yield review, partial(session.client.approve_study, id_, file, **selection)
@@ -321,7 +333,7 @@ def _file_of(study: Study) -> "StudyFile":
             tuple(map(OrgId, study["analysts"])),
             tuple(study["kinds"]),
             study["quota"],
-            study["expires_ms"] or 0,
+            study["expires_ms"],
             encode_plan(plan_of(study)),
         )
     )

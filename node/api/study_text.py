@@ -41,7 +41,7 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
 
 def term_rows(study: Study) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values."""
-    plan, expires_ms = study["plan"] or {}, study["expires_ms"]
+    plan = study["plan"] or {}
     cells = "at each site" if plan.get("per_site_rules") else "on the sum"
     rows = [
         ("id", study["id"]),
@@ -54,7 +54,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
-        ("expires", "" if expires_ms is None else iso(expires_ms)),
+        ("expires", iso(study["expires_ms"])),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan else ""),
     ]
     return [(label, text) for label, text in rows if text]
@@ -68,7 +68,10 @@ def column_rows(plan: Plan) -> list[tuple[str, str]]:
 def cohort_rows(plan: Plan) -> list[tuple[str, str]]:
     """Each cohort's name and definition."""
     return [
-        (name, "; ".join([*own.where, *([f"complete in {', '.join(own.complete)}"] * bool(own.complete))]) or "all rows")
+        (
+            name,
+            "; ".join([*own.where, *([f"complete in {', '.join(own.complete)}"] * bool(own.complete))]) or "all rows",
+        )
         for name, own in plan.cohorts.items()
     ]
 
@@ -88,7 +91,9 @@ def disclosures(study: Study) -> list[str]:
 
 def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
-    rows = [(name, str(getattr(new, name))) for name in ("k", "per_site_rules") if getattr(old, name) != getattr(new, name)]
+    rows = [
+        (name, str(getattr(new, name))) for name in ("k", "per_site_rules") if getattr(old, name) != getattr(new, name)
+    ]
     for what, before, after, texts in (
         ("column", old.columns, new.columns, dict(column_rows(new))),
         ("cohort", old.cohorts, new.cohorts, dict(cohort_rows(new))),

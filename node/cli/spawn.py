@@ -71,7 +71,9 @@ def spawn(
         float | None,
         typer.Option(help="Train with differential privacy at this epsilon. Smaller values add more noise."),
     ] = None,
-    keep: Annotated[bool, typer.Option("--keep", help="Leave the network running afterwards.")] = False,
+    keep: Annotated[
+        bool, typer.Option("--keep", help="Leave the network running afterwards, with an approved study.")
+    ] = False,
     dir: Annotated[
         Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")
     ] = None,

@@ -44,7 +44,9 @@ Missing = Annotated[
 ]
 Out = Annotated[
     list[Path] | None,
-    typer.Option("--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."),
+    typer.Option(
+        "--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."
+    ),
 ]
 By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
 Ref = Annotated[

@@ -121,6 +121,7 @@ def approve(
     trim_cohorts: Annotated[
         bool, typer.Option("--trim-cohorts", help="Exclude a few more rows from a cohort instead of vetoing it.")
     ] = False,
+    read_as: ReadAs = None,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -136,6 +137,7 @@ def approve(
     options: dict[str, Any] = {
         "data_set": dataset,
         "basis": basis,
+        "read_as": read_as or (),
         "missing": missing or (),
         "omit": omit or (),
         "drop_incomplete": drop_incomplete or (),
@@ -148,7 +150,8 @@ def approve(
         if not (json or yes):
             await _print_plan(member, details)
             if sys.stdin.isatty() and not trim_cohorts:
-                options["trim_cohorts"] = _offer_trimming((await member.studies.review(study, data, **options))["vetoed"])
+                review = await member.studies.review(study, data, **options)
+                options["trim_cohorts"] = _offer_trimming(list(review["vetoes"]))
         outcome = await member.studies.approve(details["id"], data, **options)
         return outcome, await member.studies.get(details["id"])
 
@@ -229,7 +232,9 @@ def refuse(
 
     Example: lepton study refuse 5be1 --why "no ethics approval"
     """
-    publish(context.obj, lambda member: member.studies.refuse(study, why), json=json, done=f"Refused study {study[:8]}.")
+    publish(
+        context.obj, lambda member: member.studies.refuse(study, why), json=json, done=f"Refused study {study[:8]}."
+    )
 
 
 @commands.command()
@@ -300,7 +305,9 @@ def show(
         print_json(details)
         return
     if details["queries"]:
-        print_table("queries", ["id", "asked", "analyst", "query", "outcome"], list(map(_query_row, details["queries"])))
+        print_table(
+            "queries", ["id", "asked", "analyst", "query", "outcome"], list(map(_query_row, details["queries"]))
+        )
         print_truncation_hint(details["queries"], "lepton stats show ID")
     for note in details["notes"]:
         print_note(note)
@@ -339,7 +346,7 @@ def _query_row(query: QuerySummary) -> tuple[str, ...]:
 def _offer_trimming(vetoed: list[str]) -> bool:
     if not vetoed:
         return False
-    print_note(f"These cohorts would single out a few of your rows, so their queries would be blocked: {', '.join(vetoed)}")
+    print_note(f"Your daemon would veto these cohorts, which single out a few of your rows: {', '.join(vetoed)}")
     with interruptible():
         return typer.confirm("Permit them by excluding a few more of your rows from each (--trim-cohorts)?", True)
 

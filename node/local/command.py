@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import shlex
 import sys
 import time
 from collections.abc import Mapping
@@ -16,11 +17,12 @@ import node
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
+from node.base.errors import ExplainedError
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_files, program_output
 from node.local.drafted import keep_draft
 from node.local.flower import flower_scenario
-from node.local.plan import Scenario, job_of, member_names, partition_rows, read_scenario, write_job
+from node.local.plan import Scenario, Share, job_of, member_names, partition_rows, read_scenario, write_job
 from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.protections import Protections, check, protect
@@ -36,6 +38,7 @@ from node.local.run import (
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
 from node.local.script import script_scenario, wait_for_scripts
 from node.local.signals import until_signalled
+from node.local.study import has_tables, start_study
 from node.local.validation import seed_splits, with_validation
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 
@@ -110,7 +113,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     # Naming the file keeps the screen visible while a program's output is redirected.
     console = Console(file=sys.stdout)
     cluster = ProcessCluster(root, [org for org, _ in members])
-    approved = False
+    approved, study_note = False, ""
     try:
         with Screen(console) as screen:
             screen.say(scenario.title)
@@ -140,6 +143,9 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                     await wait_for_scripts(cluster, job)
             finally:
                 screen.say(outputs_note(cluster, job))
+            if options.keep and has_tables(shares):
+                screen.step("Approving a study")
+                study_note = await _start_study(cluster, scenario, shares)
             ended = await settle(cluster, job)
             screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
             if ended.job["patience"] and ended.job["training_round"] < rounds:
@@ -158,9 +164,25 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     finally:
         if options.keep and approved:
             cluster.release()
-            print_line(console, f"\nThe network is still running in {short_path(root)}")
+            print_line(console, f"\nThe network is still running in {short_path(root)}{study_note}")
         else:
             cluster.stop()
+
+
+async def _start_study(cluster: ProcessCluster, scenario: Scenario, shares: list[Share]) -> str:
+    """Returns the lines that say how to use the study. Data that doesn't suit one must not fail the run."""
+    try:
+        _, study = await start_study(cluster, scenario, shares)
+    except ExplainedError as error:
+        return f"\nIt has no study for statistics: {error}"
+    columns = list(study.plan.columns)[:3]
+    command = shlex.join(["--dir", str(short_path(cluster.folder(cluster.orgs[0]))), "stats", "table1", *columns])
+    return f"\nIt has an approved study. For a first federated statistic, run:\n  {_lepton()} {command}"
+
+
+def _lepton() -> str:
+    script = Path(sys.executable).with_name("lepton")
+    return str(short_path(script)) if script.exists() else f"{sys.executable} -m node.cli"
 
 
 def clusters_folder() -> Path:
@@ -186,8 +208,7 @@ def require_writable(file: Path) -> None:
 
 def print_member_commands(console: Console, cluster: ProcessCluster) -> None:
     """Print the commands for using a network that stays running."""
-    script = Path(sys.executable).with_name("lepton")
-    lepton = short_path(script) if script.exists() else f"{sys.executable} -m node.cli"
+    lepton = _lepton()
     print_line(console, "The members keep running after this command exits. To inspect them, run:")
     for org in cluster.orgs:
         print_line(console, f"  {lepton} --dir {cluster.folder(org)} status")

@@ -4,9 +4,10 @@ from collections.abc import Iterator, Mapping
 
 from pydantic import BaseModel
 
+from node.analytics.spec import plan
 from node.api import resources
 from node.app.folder import settings
-from node.app.formats import jobfile, program_table, protection_tables, schemafile
+from node.app.formats import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.app.formats.rules import rulesfile
 from node.app.tasks import taskfile
 from node.learning.spec import columns, recipe
@@ -43,6 +44,13 @@ PAGES: Mapping[str, Sections] = {
         "`[recipe.metric]`": recipe.Metric,
         "`[recipe.start]`": recipe.Start,
         "`[recipe.privacy]`": recipe.Privacy,
+    },
+    "study-file.md": {
+        "Study file": studyfile.StudyFile,
+        "Plan": plan.Plan,
+        "Numeric column": plan.NumericColumn,
+        "Categorical column": plan.CategoricalColumn,
+        "Cohort": plan.Cohort,
     },
     "task-file.md": {"Task file": taskfile.TaskFile, "`needs`": taskfile.Needs},
     "offer-file.md": {"Offer file": resources.OfferFile, "`lease`": resources.AmountSpec},

@@ -1,0 +1,89 @@
+"""The approved study of a practice network, with which a newcomer's first query is one command."""
+
+import asyncio
+import datetime
+import io
+from collections.abc import Sequence
+
+import pyarrow as pa
+from pyarrow import parquet
+
+from node.analytics.data.amending import amend
+from node.analytics.data.choices import Choices
+from node.analytics.data.drafting import draft_plan
+from node.analytics.spec.plan import CategoricalColumn
+from node.app.formats.studyfile import StudyFile, new_study, study_text
+from node.base.codec import encode
+from node.base.table_formats import TABLE_KINDS
+from node.learning.data.table import read_table
+from node.learning.spec.columns import Numeric
+from node.ledger.contracts import studies
+from node.ledger.contracts.studies.types import ANALYSTS_MAX
+from node.local.plan import Scenario, Share
+from node.local.processes import ClusterError, ProcessCluster
+from node.operator import Outcome
+from node.tables import TableSource
+
+PROPOSAL_S_MAX = 60.0
+
+
+def has_tables(shares: Sequence[Share]) -> bool:
+    """Whether every member's data is a table, as a study requires."""
+    return all(share.train.suffix.lower() in TABLE_KINDS and share.train.is_file() for share in shares)
+
+
+async def start_study(cluster: ProcessCluster, scenario: Scenario, shares: Sequence[Share]) -> tuple[str, StudyFile]:
+    """Propose a study of the members' training rows, in which all may query, and approve it.
+
+    Returns its id and its contents. Raises `ExplainedError`.
+    """
+    study = await asyncio.to_thread(_draft, scenario, shares, cluster.orgs)
+    (cluster.root / "study.toml").write_text(study_text(study), encoding="utf-8")
+    terms = study.terms(cluster.orgs, cluster.orgs[0])
+    async with cluster.client(cluster.orgs[0]) as client:
+        proposed = _accepted(await client.submit(studies.CONTRACT, "propose", encode(terms)))
+    await _until_height(cluster, proposed.height)
+    factors = tuple(name for name, column in study.plan.columns.items() if isinstance(column, CategoricalColumn))
+    choices = Choices(drop_undeclared=factors, trim_cohorts=True).model_dump(mode="json")
+
+    async def approve(share: Share) -> Outcome:
+        data = str(share.train.relative_to(cluster.folder(share.org)))
+        async with cluster.client(share.org) as client:
+            return _accepted(await client.approve_study(proposed.transaction, data, choices=choices))
+
+    await _until_height(cluster, max(outcome.height for outcome in await asyncio.gather(*map(approve, shares))))
+    return proposed.id, study
+
+
+def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> StudyFile:
+    """Draft from all rows, which are on this machine anyway, so that no site needs an amendment."""
+    pooled = io.BytesIO()
+    try:
+        tables = [read_table(share.train) for share in shares]
+        parquet.write_table(pa.concat_tables(tables, promote_options="permissive"), pooled)
+    except pa.ArrowException as error:
+        raise ClusterError(f"the members' tables cannot be combined: {error}") from error
+    content = pooled.getvalue()
+    draft = draft_plan(TableSource(scenario.name, "parquet", len(content), lambda: io.BytesIO(content)))
+    codes = [
+        f"{column.name}={code:g}" if isinstance(code, float) else f"{column.name}={code}"
+        for column in scenario.spec.recipe.columns
+        if isinstance(column, Numeric) and column.name in draft.plan.columns
+        for code in column.missing
+    ]
+    study = new_study(scenario.title, draft, orgs, orgs[:ANALYSTS_MAX], datetime.date.today())
+    return study.model_copy(update={"purpose": scenario.purpose, "plan": amend(draft.plan, missing=codes)})
+
+
+async def _until_height(cluster: ProcessCluster, height: int) -> None:
+    await cluster.until(
+        lambda statuses: all(status["height"] >= height for status in statuses.values()),
+        "the study to reach all members",
+        PROPOSAL_S_MAX,
+    )
+
+
+def _accepted(outcome: Outcome) -> Outcome:
+    if not (outcome.final and outcome.accepted):
+        raise ClusterError(outcome.reason or "timed out waiting for a block")
+    return outcome
