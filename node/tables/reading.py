@@ -86,9 +86,9 @@ def open_rows(
     return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken)
 
 
-def column_names(source: TableSource) -> tuple[str, ...]:
+def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:
     """Return the column names without scanning the rows. Raises `TableError`."""
-    table = _read(source, AUTO_DETECT)
+    table = _read(source, read_as)
     return tuple(name for name in table.names if name != table.index_column)
 
 
