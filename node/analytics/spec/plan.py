@@ -103,13 +103,14 @@ class Cohort(Strict):
 
 
 class Plan(Strict):
-    """The part of a study that the ledger stores without interpreting it. Lookups raise `AnalyticsError`."""
+    """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
     k: int = Field(default=K_DEFAULT, ge=3, le=K_MAX, strict=True)
     """The smallest number of rows that a result may describe."""
     per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
+    """Each is a table `[columns.NAME]`. One with `levels` is categorical."""
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
     """If two differ by fewer than k of a site's rows, that site vetoes the later one."""
 

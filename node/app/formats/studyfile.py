@@ -111,6 +111,7 @@ class StudyFile(Strict):
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
     plan: Plan
+    """Not a key itself: write the plan's keys at the top level."""
 
     def terms(self, members: Iterable[OrgId], proposer: OrgId, amends: Digest | None = None) -> StudyTerms:
         """The proposal for the ledger. Raises `AnalyticsError` if the plan is too large."""

@@ -82,7 +82,12 @@ def _public_interface(cls: type) -> str:
 
 
 def _methods(cls: type) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
-    body = [one for base in reversed(cls.__mro__) if base is cls or _is_client(base.__module__) for one in definition(base).body]
+    body = [
+        one
+        for base in reversed(cls.__mro__)
+        if base is cls or _is_client(base.__module__)
+        for one in definition(base).body
+    ]
     functions = [one for one in body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
     return [one for one in functions if not one.name.startswith("_") and "cached_property" not in _decorators(one)]
 
