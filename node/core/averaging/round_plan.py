@@ -99,12 +99,9 @@ class RoundPlan:
 
     def _reason_to_leave(self, view: LedgerView) -> str | None:
         """Why this member cannot contribute to an exact job's round. No sum may lack it, so it must end the job."""
-        record = view.round
-        # Peers can give back lost statistics, and in `CLOSING` they have all that they need.
-        is_needed = record.training_round > 0 and record.phase in (Phase.COMMITTING, Phase.REDUCING)
-        if view.own is InputStatus.WITHHELD or (view.own is InputStatus.LOST and is_needed):
+        if view.own in (InputStatus.LOST, InputStatus.WITHHELD):
             return LOST_RULE
-        work = Train(record.training_round, record.base)
+        work = Train(view.round.training_round, view.round.base)
         if isinstance(outcome := self.done.get(work), Veto):
             return outcome.rule
         return FAILED_RULE if work in self.failed else None

@@ -85,8 +85,9 @@ def test_a_restarted_member_does_not_recompute_a_round_that_has_closed():
     assert effects == [CancelWork(effect.work) for effect in story.first]
 
 
-def test_a_member_that_lost_its_committed_input_leaves():
-    story = Story("reducing", own=InputStatus.LOST)
+@pytest.mark.parametrize("stage", ["preparing", "reducing", "closing"])
+def test_a_member_that_lost_its_committed_input_leaves(stage):
+    story = Story(stage, own=InputStatus.LOST)
     assert story.first == [story.leave("input-lost")]
 
 
