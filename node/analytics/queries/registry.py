@@ -7,6 +7,8 @@ from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
 from node.analytics.queries.histogram import HistogramProcedure
 from node.analytics.queries.km import KaplanMeierProcedure
+from node.analytics.queries.regression.cox import CoxProcedure
+from node.analytics.queries.regression.glm import GlmProcedure
 from node.analytics.queries.table1 import Table1Procedure
 from node.analytics.queries.validate import ValidateProcedure
 from node.analytics.spec.query import Analysis
@@ -15,6 +17,8 @@ from node.analytics.sums.procedure import Procedure
 
 _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
+    "glm": GlmProcedure,
+    "cox": CoxProcedure,
     "km": KaplanMeierProcedure,
     "validate": ValidateProcedure,
     "table1": Table1Procedure,

@@ -76,7 +76,7 @@ def _check_glm(query: Glm, plan: Plan) -> None:
         if not (isinstance(column, NumericColumn) and column.exposure) or query.exposure == response.column:
             raise AnalyticsError(
                 f"{query.exposure} is not an exposure, so it cannot be an offset. It must be a numeric column other "
-                "than the outcome, with `exposure = true` in the study file; propose that with `lepton study amend`."
+                f"than the outcome. Declare it with `lepton study amend --exposure {query.exposure}`."
             )
 
 
@@ -100,8 +100,8 @@ def _require_two_levels(plan: Plan, name: str, what: str) -> None:
     if len(levels := declared_levels(plan, name)) != 2:
         found = "is numeric" if isinstance(plan.columns.get(name), NumericColumn) else f"has {len(levels) or 'more'}"
         raise AnalyticsError(
-            f"{what} must have two levels, but {name} {found}. Choose another column, or declare two levels in the "
-            "study file and propose that with `lepton study amend`."
+            f"{what} must have two levels, but {name} {found}. Choose another column. If it holds only two "
+            f"numbers, declare them with `lepton study amend --level {name}=0 --level {name}=1`."
         )
 
 
@@ -121,6 +121,6 @@ def _check_reference(query: Glm | Cox, plan: Plan, name: str, level: str) -> Non
 
 def _declare(name: str) -> str:
     return (
-        f"List its values as `levels` in the study file, and propose that with `lepton study amend`. "
+        f"Declare its values with `lepton study amend --level {name}=VALUE`, repeating the option for each. "
         f"A plain {quote(name)} in a formula then still counts as a number."
     )

@@ -1,6 +1,6 @@
 """Turns a formula and its options into a query."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import cast, get_args
 
 from node.analytics.errors import AnalyticsError
@@ -64,18 +64,28 @@ def cox_query(
             "Remove one of the two. For an effect in each stratum, write x:g + strata(g)."
         )
     *start, time, event = parsed.survival
+    # coxph rebuilds the formula without its strata, so variables are ordered by their first mention in the terms.
+    order = list(dict.fromkeys(variable for term in parsed.terms for variable in term))
     query = Cox(
         cohort=cohort,
         start=start[0] if start else None,
         time=time,
         event=event,
-        terms=parsed.terms,
+        terms=tuple(tuple(sorted(term, key=order.index)) for term in parsed.terms),
         strata=strata,
         ties=cast(Ties, ties),
         references=_declared(references or {}, plan),
     )
     check_model(query, plan)
     return query
+
+
+def factor_columns(formula: str, columns: Sequence[str], family: str = "gaussian") -> set[str]:
+    """The columns that a model needs levels for, even if they hold numbers. Raises `AnalyticsError`."""
+    parsed = parse_formula(formula, [*columns, SITE])
+    names = {each.column for term in parsed.terms for each in term if each.transform == "factor"}
+    outcome = [parsed.response.column] if parsed.response and family == "binomial" else parsed.survival[-1:]
+    return {*names, *parsed.strata, *outcome}
 
 
 def _parse(formula: str, plan: Plan) -> Formula:

@@ -8,13 +8,13 @@ power       = atom ["^" integer]
 atom        = "0" | "1" | "(" sum ")" | variable | "strata(" names ")" | "offset(log(" name "))"
 """
 
-import difflib
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NoReturn, TypeAlias
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.names import closest, listed
 from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transform, Variable, quote
 
 FORMULA_LENGTH_MAX: Final = 10_000
@@ -72,11 +72,8 @@ def parse_formula(text: str, columns: Sequence[str]) -> Formula:
 
 def unknown_column(name: str, columns: Sequence[str]) -> str:
     """The message for a name that is no column."""
-    folded = {column.casefold(): column for column in columns}
-    close = difflib.get_close_matches(name.casefold(), folded, n=1) or [
-        each for each in folded if name and each.startswith(name.casefold())
-    ]
-    advice = f"Did you mean {quote(folded[close[0]])}?" if close else f"Choose from: {', '.join(map(quote, columns))}."
+    close = closest(name, columns)
+    advice = f"Did you mean {quote(close)}?" if close else f"Choose from: {listed(columns)}."
     return f"The study has no column {name}. {advice}"
 
 

@@ -1,0 +1,1 @@
+"""Generalized linear models and Cox models, fitted by Newton's method from sums."""

@@ -1,0 +1,105 @@
+"""Linear algebra that gives the same bits on every CPU, which BLAS and LAPACK don't."""
+
+import math
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+Array: TypeAlias = NDArray[np.float64]
+
+_SUM_ERROR: Final = 1e-14
+"""A bound on the relative rounding error of a Gram matrix."""
+_RESOLVED: Final = 1e-11
+"""A smaller pivot, relative to the terms that cancelled in it, has too few correct digits to divide by."""
+_ALIASED: Final = 1e-12
+"""A column is a combination of earlier ones if its residual's norm is this small, relative to what cancelled."""
+_LN_2: Final = 0.6931471805599453
+_LOG_TERMS: Final = 18
+
+
+@dataclass(frozen=True, slots=True)
+class Orthogonalized:
+    """The outcome of `orthonormalize`."""
+
+    transform: Array
+    """U, such that U' G U is the identity, apart from unresolved columns. Aliased columns are left out."""
+    kept: NDArray[np.bool_]
+    is_resolved: bool
+    """If False, sum the Gram matrix of the transformed columns, which has more correct digits, and repeat."""
+
+
+def orthonormalize(gram: Array, basis: Array, norms: Array) -> Orthogonalized:
+    """Gram-Schmidt in column order, so that the later of two aliased columns is dropped, as in R.
+
+    `gram` belongs to the columns X @ `basis`, and `norms` to the columns of X.
+    """
+    size = len(gram)
+    rest, lengths = gram.copy(), np.sqrt(np.abs(np.diag(gram)))
+    both = np.vstack([np.eye(size), basis])
+    kept, is_resolved = np.ones(size, np.bool_), True
+    for k in range(size):
+        pivot = float(rest[k, k])
+        cancelled, original = dot(np.abs(both[:size, k]), lengths), dot(np.abs(both[size:, k]), norms)
+        if math.sqrt(max(pivot, 0) + _SUM_ERROR * cancelled * cancelled) <= _ALIASED * original:
+            kept[k] = False
+        elif not pivot > _RESOLVED * cancelled * cancelled:
+            is_resolved = False
+        else:
+            root = math.sqrt(pivot)
+            row = rest[k, k + 1 :] / root
+            both[:, k] /= root
+            both[:, k + 1 :] -= np.multiply.outer(both[:, k], row)
+            rest[k + 1 :, k + 1 :] -= np.multiply.outer(row, row)
+    return Orthogonalized(both[:size, kept], kept, is_resolved)
+
+
+def dot(left: Array, right: Array) -> float:
+    """The inner product."""
+    return math.fsum((left * right).tolist())
+
+
+def apply(matrix: Array, vector: Array) -> Array:
+    """`matrix @ vector`."""
+    return row_sums(matrix * vector)
+
+
+def row_sums(matrix: Array) -> Array:
+    """The sum of each row."""
+    return np.array([math.fsum(row) for row in matrix.tolist()], np.float64)
+
+
+def multiply(left: Array, right: Array) -> Array:
+    """`left @ right`."""
+    product = np.zeros((left.shape[0], right.shape[1]))
+    for column, row in zip(left.T, right, strict=True):
+        product += np.multiply.outer(column, row)
+    return product
+
+
+def triangle_size(size: int) -> int:
+    """The number of distinct entries of a symmetric matrix."""
+    return size * (size + 1) // 2
+
+
+def to_triangle(matrix: Array) -> Array:
+    """The distinct entries of a symmetric matrix."""
+    return matrix[np.triu_indices(len(matrix))]
+
+
+def from_triangle(entries: Array, size: int) -> Array:
+    """The inverse of `to_triangle`."""
+    matrix = np.zeros((size, size))
+    matrix[np.triu_indices(size)] = entries
+    return matrix + np.triu(matrix, 1).T
+
+
+def log(value: float) -> float:
+    """The natural logarithm of a positive number (Abramowitz and Stegun 4.1.27)."""
+    fraction, exponent = math.frexp(value)
+    z = (2 * fraction - 1) / (2 * fraction + 1)
+    series = 0.0
+    for term in reversed(range(_LOG_TERMS)):
+        series = series * z * z + 1 / (2 * term + 1)
+    return 2 * z * series + (exponent - 1) * _LN_2

@@ -1,0 +1,153 @@
+"""The groups of rows that a model's sums describe, none of which may be small."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.regression.design import base_values
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Cox, Glm, Term, Variable, quote, term_label
+from node.analytics.sums.frame import Frame
+
+CELLS_MAX: Final = 50_000
+JOINT_ROWS_MIN: Final = 3
+"""The threshold for cells whose sums no coefficient shows directly. With two rows, each subject learns the other's."""
+_SAMPLE_ROWS: Final = 1000
+_MERGE: Final = "use a larger cohort, or a column with fewer levels"
+
+
+@dataclass(frozen=True, slots=True)
+class Cells:
+    """A table of counts."""
+
+    factors: tuple[str, ...]
+    numbers: tuple[Variable, ...] = ()
+    """Only rows count in which none of these is 0."""
+    is_centred: bool = False
+    """Whether a value that most of a site's rows share counts as 0, since the intercept absorbs it."""
+    are_events: bool = False
+    """Whether only the events of a Cox model count."""
+    is_joint: bool = False
+    """Whether the threshold is `JOINT_ROWS_MIN` instead of k."""
+    problem: str = field(default="", compare=False)
+    """The message for a small cell, in which FEW stands for the threshold."""
+
+    def size(self, analysis: Analysis) -> int:
+        """The number of cells."""
+        return math.prod(len(analysis.levels(factor)) for factor in self.factors)
+
+    def count(self, analysis: Analysis, frame: Frame, events: NDArray[np.bool_] | None) -> NDArray[np.intp]:
+        """A site's rows in each cell."""
+        chosen = events if self.are_events and events is not None else np.ones(frame.rows, np.bool_)
+        for variable in self.numbers:
+            values = base_values(analysis, variable, frame)
+            chosen = chosen & (values != (_usual(values) if self.is_centred else 0))
+        if not self.factors:
+            return np.array([np.count_nonzero(chosen)])
+        return np.bincount(cell_codes(analysis, frame, self.factors)[chosen], minlength=self.size(analysis))
+
+
+def cell_codes(analysis: Analysis, frame: Frame, factors: tuple[str, ...]) -> NDArray[np.intp]:
+    """Each row's combination of levels."""
+    codes = np.zeros(frame.rows, np.intp)
+    for factor in factors:
+        codes = codes * len(analysis.levels(factor)) + frame.codes[factor]
+    return codes
+
+
+def model_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
+    """The tables to check, the simplest first. Each categorical column of a term has one of its own."""
+    tables: dict[Cells, None] = {}
+    size = 0
+    for cells in (*_outcome_cells(analysis, query), *_term_cells(analysis, query), *_joint_cells(analysis, query)):
+        if cells not in tables:
+            tables[cells] = None
+            size += cells.size(analysis)
+    if size > CELLS_MAX:
+        raise AnalyticsError(f"The model's factors form more than {CELLS_MAX:,} cells. Remove interactions or strata.")
+    return list(tables)
+
+
+def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+    if isinstance(query, Cox):
+        # An event with nobody else at risk adds nothing to the sums, so it hides nobody.
+        yield Cells((), are_events=True, problem="The cohort has FEW events with others at risk. Use a larger cohort.")
+        if query.strata:
+            strata = f"strata({', '.join(map(quote, query.strata))})"
+            yield Cells(query.strata, problem=f"A stratum of {strata} has FEW rows. Remove it, or {_MERGE}.")
+        return
+    name = query.response.column
+    if _is_binary(analysis, name):
+        yield Cells((name,), problem=f"A class of the outcome {name} has FEW rows. Use a larger cohort.")
+    else:
+        problem = f"The outcome {name} is constant except in FEW rows. Use a larger cohort."
+        yield Cells((), (query.response,), is_centred=True, problem=problem)
+
+
+def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+    for variable in query.variables:
+        name = variable.column
+        if analysis.is_numeric(name):
+            problem = f"{name} is constant except in FEW rows. Remove it from the model."
+            yield Cells((), (variable,), is_centred=True, problem=problem)
+        else:
+            yield Cells((name,), problem=f"A level of {name} has FEW rows. Remove it from the model, or {_MERGE}.")
+    for term in query.terms:
+        factors, numbers = _split(analysis, term)
+        label = term_label(term)
+        remedy = f"Remove it with `- {label}`"
+        if factors:
+            yield Cells(factors, problem=f"Term {label} has a cell with FEW rows. {remedy}, or {_MERGE}.")
+        if numbers and len(term) > 1:
+            yield Cells(factors, numbers, problem=f"Term {label} has a column that is nonzero in FEW rows. {remedy}.")
+
+
+def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+    """The score sums a term's numbers over each outcome class, and the information over every other term's cells."""
+    groups = {_split(analysis, term)[0]: term for term in reversed(query.terms)}
+    for term in query.terms:
+        factors, numbers = _split(analysis, term)
+        if not numbers:
+            continue
+        label = term_label(term)
+        problem = f"Term {label} has a column that varies in FEW rows with the same outcome. Remove it from the model."
+        cells = Cells(factors, numbers, is_centred=len(term) == 1, is_joint=True, problem=problem)
+        if isinstance(query, Cox):
+            yield replace(cells, are_events=True)
+        elif _is_binary(analysis, query.response.column):
+            yield replace(cells, factors=(*factors, query.response.column))
+        else:
+            yield replace(cells, numbers=(*numbers, query.response))
+        for others, other in groups.items():
+            if factors and not set(others) <= set(factors):
+                union = tuple(sorted({*factors, *others}))
+                yield Cells(
+                    union,
+                    is_joint=True,
+                    problem=f"A combination of {' and '.join(union)} has FEW rows, whose values {label} would reveal "
+                    f"together with {term_label(other)}. Remove one of these two terms.",
+                )
+
+
+def _split(analysis: Analysis, term: Term) -> tuple[tuple[str, ...], tuple[Variable, ...]]:
+    """A term's categorical columns, even those that it uses as numbers, and its other variables."""
+    factors = sorted({variable.column for variable in term if not analysis.is_numeric(variable.column)})
+    return tuple(factors), tuple(variable for variable in term if variable.column not in factors)
+
+
+def _is_binary(analysis: Analysis, name: str) -> bool:
+    return not analysis.is_numeric(name) and len(analysis.levels(name)) == 2
+
+
+def _usual(values: NDArray[np.float64]) -> float:
+    """The value of most of a site's rows, or 0 if there is none."""
+    if not values.size:
+        return 0.0
+    sample = np.sort(values[:: 1 + values.size // _SAMPLE_ROWS])
+    median = float(sample[sample.size // 2])
+    return median if 2 * np.count_nonzero(values == median) > values.size else 0.0

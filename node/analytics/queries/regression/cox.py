@@ -1,0 +1,116 @@
+"""Cox regression, stratified by site: each site forms its own risk sets, so no event time leaves it."""
+
+from collections.abc import Iterator
+from functools import partial
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.cells import cell_codes
+from node.analytics.queries.regression.design import Design
+from node.analytics.queries.regression.model import ModelProcedure
+from node.analytics.queries.regression.newton import NullSums, Objective, PointSums, fit
+from node.analytics.queries.regression.risk_sets import RiskSets
+from node.analytics.spec.formula.levels import event_level
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Cox
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Steps
+
+
+class CoxProcedure(ModelProcedure):
+    """One round of counts, then one for each step of Newton's method."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        assert isinstance(analysis.query, Cox)
+        self._query = analysis.query
+        super().__init__(analysis, self._query)
+
+    def steps(self) -> Steps[Result]:
+        analysis = self.analysis
+        census = yield from self._take_census()
+        events = round(census.totals[0])
+        if not events:
+            raise AnalyticsError("The cohort has no events. Choose another, or name the censored level with --ref.")
+        found = yield from fit(_CoxObjective(analysis, self._query, census.design), is_protected=analysis.is_protected)
+        return self._describe(census.design, found) | {
+            # With the number of rows, it would give away a small number of censored ones.
+            "events": None if 0 < census.rows - events < analysis.k else events,
+            "log_likelihood": None if found.estimates is None else -found.loss / 2,
+            "null_log_likelihood": -found.null_loss / 2,
+        }
+
+    def _is_defined(self, frame: Frame) -> bool:
+        query = self._query
+        return query.start is None or bool((frame.numbers[query.start] < frame.numbers[query.time]).all())
+
+    def _requirements(self) -> list[str]:
+        query = self._query
+        return [] if query.start is None else [f"Surv() needs {query.start} < {query.time}"]
+
+    def _totals(self, frame: Frame) -> tuple[float, float]:
+        return float(_is_event(self.analysis, self._query, frame).sum()), 0.0
+
+    def _events(self, frame: Frame) -> NDArray[np.bool_]:
+        events = np.zeros(frame.rows, np.bool_)
+        for rows, risk_sets in _strata(self.analysis, self._query, frame):
+            events[rows[risk_sets.compared_events()]] = True
+        return events
+
+
+class _CoxObjective(Objective):
+    def __init__(self, analysis: Analysis, query: Cox, design: Design) -> None:
+        self._analysis, self._query, self.design = analysis, query, design
+
+    def at_null(self, frame: Frame, basis: Array) -> NullSums:
+        zeros = np.zeros(basis.shape[1])
+        sums = self.at_point(frame, basis, zeros, with_meat=False)
+        return NullSums(sums.loss, 0.0, sums.score, zeros, sums.information)
+
+    def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
+        design, size = self.design, len(point)
+        sums = PointSums(0.0, np.zeros(size), np.zeros((size, size)), np.zeros(0))
+        total = squares = 0.0
+        for rows, risk_sets in _strata(self._analysis, self._query, frame):
+            # The baseline hazard absorbs any constant. Subtracting a row makes a constant column exactly zero.
+            origin, coefficients = design.matrix(frame, rows[:1]), basis @ point
+            predictor = np.concatenate(
+                [coefficients @ (design.matrix(frame, rows[chunk]) - origin) for chunk in design.chunks(len(rows))]
+            )
+            columns = partial(self._columns, frame, rows, basis, origin)
+            part = risk_sets.evaluate(
+                predictor, columns, design.chunks(len(risk_sets)), efron=self._query.ties == "efron"
+            )
+            sums.loss += part.loss
+            sums.score += part.score
+            sums.information += part.information
+            risks = np.exp(predictor - predictor.max())
+            risks /= risks.mean()
+            total, squares = total + len(rows), squares + float(risks @ risks)
+        if total:
+            # Strata too small to meet the rule at equal weights are no sign of steered coefficients.
+            sums.effective_rows = total * max(total, min(frame.rows, self._analysis.k)) / squares
+        return sums
+
+    def _columns(
+        self, frame: Frame, rows: NDArray[np.intp], basis: Array, origin: Array, at: NDArray[np.intp]
+    ) -> Array:
+        return basis.T @ (self.design.matrix(frame, rows[at]) - origin)
+
+
+def _is_event(analysis: Analysis, query: Cox, frame: Frame) -> NDArray[np.bool_]:
+    return np.asarray(
+        frame.codes[query.event] == event_level(analysis.plan, query.event, query.references.get(query.event))
+    )
+
+
+def _strata(analysis: Analysis, query: Cox, frame: Frame) -> Iterator[tuple[NDArray[np.intp], RiskSets]]:
+    """The rows and the risk sets of each stratum that has an event."""
+    codes, is_event = cell_codes(analysis, frame, query.strata), _is_event(analysis, query, frame)
+    order = np.argsort(codes, kind="stable")
+    for rows in np.split(order, np.flatnonzero(np.diff(codes[order])) + 1):
+        if is_event[rows].any():
+            start = None if query.start is None else frame.numbers[query.start][rows]
+            yield rows, RiskSets(start, frame.numbers[query.time][rows], is_event[rows])

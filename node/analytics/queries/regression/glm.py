@@ -1,0 +1,196 @@
+"""Gaussian, binomial and Poisson regression with the canonical links."""
+
+import math
+from dataclasses import dataclass
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.queries.regression.algebra import Array, log
+from node.analytics.queries.regression.design import Design, Rows, column_values, scaled_values
+from node.analytics.queries.regression.model import Census, ModelProcedure
+from node.analytics.queries.regression.newton import (
+    LEVERAGE_MAX,
+    Fit,
+    NullSums,
+    Objective,
+    PointSums,
+    fit,
+    has_enough_rows,
+)
+from node.analytics.spec.formula.levels import event_level, is_factor
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Family, Glm
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Steps
+
+
+class GlmProcedure(ModelProcedure):
+    """One round of counts, then one for each step of Newton's method."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        assert isinstance(analysis.query, Glm)
+        self._query = analysis.query
+        super().__init__(analysis, self._query)
+
+    def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        super().check_site(frame, own_cells=own_cells)
+        if self.analysis.is_protected and frame.rows and self._query.exposure is not None:
+            weights = frame.numbers[self._query.exposure] / frame.numbers[self._query.exposure].max()
+            if not has_enough_rows(weights.sum() ** 2 / (weights @ weights)):
+                raise Blocked(Rule.WEIGHTS, self.explain_veto(Rule.WEIGHTS))
+
+    def steps(self) -> Steps[Result]:
+        query = self._query
+        census = yield from self._take_census()
+        total, exposure = census.totals
+        exponent = census.exponents.get(query.response, 0) if query.family == "gaussian" else 0
+        mean = math.ldexp(total / exposure, -exponent)
+        if query.family == "binomial":
+            mean = round(total) / census.rows
+        if query.family != "gaussian" and (mean == 0 or (query.family == "binomial" and mean == 1)):
+            raise AnalyticsError(f"The outcome {query.response.column} is constant in this cohort. Choose another.")
+        if query.family != "gaussian" and (mean < 0 or (query.family == "binomial" and mean > 1)):
+            raise InconsistentSumsError
+        objective = _GlmObjective(self.analysis, query, census.design, mean, exponent)
+        found = yield from fit(objective, is_protected=self.analysis.is_protected)
+        return self._summarize(census, found, exponent)
+
+    def _summarize(self, census: Census, found: Fit, exponent: int) -> Result:
+        query, rows, rank = self._query, census.rows, int(found.kept.sum())
+        if query.family == "gaussian" and rows <= rank:
+            raise AnalyticsError(f"The model has {rank} parameters for {rows} rows, so it fits exactly. Remove terms.")
+        deviance = aic = None
+        dispersion = 1.0
+        if found.estimates is not None:
+            deviance = math.ldexp(found.loss, 2 * exponent)
+            aic = deviance + found.constant + 2 * rank
+            if query.family == "gaussian":
+                dispersion = 1.0 if query.robust else found.loss / (rows - rank)
+                aic = rows * (log(2 * math.pi * deviance / rows) + 1) + 2 * (rank + 1) if deviance else None
+        return self._describe(census.design, found, dispersion, exponent) | {
+            "events": round(census.totals[0]) if query.family == "binomial" else None,
+            "deviance": deviance,
+            "df_residual": rows - rank,
+            "null_deviance": math.ldexp(found.null_loss, 2 * exponent),
+            "df_null": rows - query.intercept,
+            "aic": aic,
+        }
+
+    def _is_defined(self, frame: Frame) -> bool:
+        query = self._query
+        if query.family != "poisson":
+            return True
+        counts = _response(self.analysis, query, frame, slice(None), 0)
+        is_exposed = query.exposure is None or bool((frame.numbers[query.exposure] > 0).all())
+        return is_exposed and bool(((counts >= 0) & (query.robust or counts == np.floor(counts))).all())
+
+    def _requirements(self) -> list[str]:
+        query = self._query
+        needs = [] if query.exposure is None else [f"the offset needs {query.exposure} > 0"]
+        if query.family == "poisson":
+            whole = "" if query.robust else ", in whole numbers unless you add --robust"
+            needs.append(f"a Poisson model needs {query.response.column} >= 0{whole}")
+        return needs
+
+    def _totals(self, frame: Frame) -> tuple[float, float]:
+        query = self._query
+        exposure = frame.rows if query.exposure is None else frame.numbers[query.exposure].sum()
+        return float(_response(self.analysis, query, frame, slice(None), 0).sum()), float(exposure)
+
+
+@dataclass(frozen=True, slots=True)
+class _Working:
+    """The working values of some rows."""
+
+    deviance: float
+    residuals: Array
+    weights: Array
+
+
+class _GlmObjective(Objective):
+    def __init__(self, analysis: Analysis, query: Glm, design: Design, mean: float, exponent: int) -> None:
+        self._analysis, self._query, self._exponent = analysis, query, exponent
+        self.design = design
+        self.is_linear, self.can_separate = query.family == "gaussian", query.family == "binomial"
+        self.is_robust, self.starts_at_null = query.robust, query.intercept
+        self._intercept = mean if self.is_linear else log(mean / (1 - mean) if self.can_separate else mean)
+        self._null_weight = 1.0 if self.is_linear else mean * (1 - mean) if self.can_separate else mean
+
+    def at_null(self, frame: Frame, basis: Array) -> NullSums:
+        family, size = self._query.family, basis.shape[1]
+        loss, constant, score, predictor, information = 0.0, 0.0, np.zeros(size), np.zeros(size), np.zeros((size, size))
+        for rows in self.design.chunks(frame.rows):
+            columns, response, offset = self._read(frame, rows, basis)
+            null = _working(family, response, self._intercept + offset)
+            # Without an intercept, R's null model has no parameter at all.
+            loss += (null if self._query.intercept else _working(family, response, offset)).deviance
+            constant += _poisson_constant(response) if family == "poisson" else 0
+            score += columns @ null.residuals
+            predictor += columns @ null.weights * self._intercept
+            columns *= np.sqrt(null.weights)
+            information += columns @ columns.T
+        return NullSums(loss, constant, score, predictor, information)
+
+    def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
+        size = len(point)
+        sums = PointSums(0.0, np.zeros(size), np.zeros((size, size)), np.zeros((size, size)))
+        total = squares = np.float64(0)
+        for rows in self.design.chunks(frame.rows):
+            columns, response, offset = self._read(frame, rows, basis)
+            working = _working(self._query.family, response, point @ columns + offset)
+            total, squares = total + working.weights.sum(), squares + working.weights @ working.weights
+            # The basis is orthonormal under the null model's weights.
+            leverage = np.einsum("ij,ij->j", columns, columns) * self._null_weight * np.exp(offset)
+            sums.levers += np.abs(columns[:, leverage > LEVERAGE_MAX]).argmax(axis=0).tolist()
+            sums.loss += working.deviance
+            sums.score += columns @ working.residuals
+            if with_meat:
+                scores = columns * working.residuals
+                sums.meat += scores @ scores.T
+            columns *= np.sqrt(working.weights)
+            sums.information += columns @ columns.T
+        if frame.rows:
+            sums.effective_rows = float(total * total / squares) if squares else 0.0
+        return sums
+
+    def _read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:
+        analysis, query = self._analysis, self._query
+        response = _response(analysis, query, frame, rows, self._exponent)
+        if query.exposure is None:
+            offset = np.zeros(len(response))
+        else:
+            offset = np.log(column_values(analysis, query.exposure, frame, rows))
+        return basis.T @ self.design.matrix(frame, rows), response, offset
+
+
+def _response(analysis: Analysis, query: Glm, frame: Frame, rows: Rows, exponent: int) -> Array:
+    name = query.response.column
+    if query.family == "binomial" or is_factor(analysis.plan, query.response):
+        event = event_level(analysis.plan, name, query.references.get(name))
+        return np.where(frame.codes[name][rows] == event, 1.0, 0.0)
+    return scaled_values(analysis, query.response, frame, rows, exponent)
+
+
+def _working(family: Family, response: Array, predictor: Array) -> _Working:
+    if family == "gaussian":
+        residuals = response - predictor
+        return _Working(float(residuals @ residuals), residuals, np.ones(len(response)))
+    if family == "binomial":
+        # In terms of the odds against the observed class, nothing cancels when a probability is close to 1.
+        sign = 2 * response - 1
+        margin = sign * predictor
+        odds = np.exp(-np.abs(margin))
+        likelier = 1 / (1 + odds)
+        deviance = 2 * (np.log1p(odds) + np.maximum(-margin, 0)).sum()
+        return _Working(float(deviance), sign * np.where(margin > 0, odds, 1) * likelier, odds * likelier * likelier)
+    means = np.exp(predictor)
+    ratios = np.log(np.where(response > 0, response, 1)) - predictor
+    return _Working(float(2 * (response * ratios - (response - means)).sum()), response - means, means)
+
+
+def _poisson_constant(response: Array) -> float:
+    """-2 times the log-likelihood of the saturated model."""
+    values, counts = np.unique(response[response > 0], return_counts=True)
+    factorials = np.array([math.lgamma(value + 1) for value in values.tolist()])
+    return float(-2 * counts @ (values * np.log(values) - values - factorials))

@@ -1,0 +1,286 @@
+"""Minimizes a deviance by Newton's method with step halving, one round per step.
+
+The first round finds a basis in which the design's columns are orthonormal. Sites sum the score and the information in
+that basis, so an ill-conditioned design loses no more digits than in a QR decomposition of the pooled rows.
+"""
+
+import math
+from abc import ABC, abstractmethod
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.queries.regression.algebra import (
+    Array,
+    apply,
+    dot,
+    from_triangle,
+    multiply,
+    orthonormalize,
+    row_sums,
+    to_triangle,
+    triangle_size,
+)
+from node.analytics.queries.regression.design import Design
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Size, Steps, Sum, reals
+
+BASIS_ROUNDS_MAX: Final = 4
+ITERATIONS_MAX: Final = 25
+EFFECTIVE_ROWS_MIN: Final = 3
+LEVERAGE_MAX: Final = 0.9
+_HALVINGS_MAX: Final = 5
+_REFUSALS_MAX: Final = 3
+_CONVERGED: Final = 1e-10
+"""The squared length of the last step, in standard errors."""
+_NEARLY_CONVERGED: Final = 1e-3
+_STALLED: Final = 1e-4
+_LOSS_SLACK: Final = 1e-8
+_NULL_CONSTANTS: Final = 2
+
+
+@dataclass(frozen=True, slots=True)
+class NullSums:
+    """A site's sums at the model without covariates."""
+
+    loss: float
+    constant: float
+    """The part of -2 log-likelihood that the loss lacks."""
+    score: Array
+    predictor: Array
+    """The weighted products of the columns with the linear predictor."""
+    information: Array
+
+
+@dataclass(slots=True)
+class PointSums:
+    """A site's sums at given coefficients."""
+
+    loss: float
+    score: Array
+    information: Array
+    meat: Array
+    """The sum of the scores' outer products, if it was asked for."""
+    effective_rows: float = math.inf
+    levers: list[int] = field(default_factory=list)
+    """For each row whose leverage exceeds `LEVERAGE_MAX`, the column that contributes most to it."""
+
+
+class Objective(ABC):
+    """A model's deviance on a site's rows, with the design matrix multiplied by `basis`. It may use BLAS."""
+
+    design: Design
+    is_linear = False
+    """Whether one step reaches the minimum."""
+    is_robust = False
+    can_separate = True
+    """Whether a deviance that approaches 0 means infinite coefficients."""
+    starts_at_null = True
+    """Whether the model includes the one without covariates."""
+
+    @abstractmethod
+    def at_null(self, frame: Frame, basis: Array) -> NullSums:
+        """The sums at the model without covariates."""
+
+    @abstractmethod
+    def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
+        """The sums at the coefficients `basis @ point`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fit:
+    """The coefficients of the scaled design, or the columns whose coefficients are infinite."""
+
+    kept: NDArray[np.bool_]
+    """False for an aliased column."""
+    null_loss: float
+    constant: float
+    iterations: int
+    loss: float = math.nan
+    estimates: Array | None = None
+    variances: Array | None = None
+    """For a dispersion of 1, unless they are robust."""
+    diverging: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Start:
+    basis: Array
+    kept: NDArray[np.bool_]
+    spreads: Array
+    """Each column's standard deviation, up to a common factor."""
+    loss: float
+    constant: float
+    point: Array
+    step: Array
+
+
+def sum_sizes(parameters: int, *, is_robust: bool) -> tuple[Size, Size]:
+    """The sizes of the two kinds of sums."""
+    return Size(reals=_NULL_CONSTANTS + 2 * parameters + triangle_size(parameters)), Size(
+        reals=1 + parameters + (1 + is_robust) * triangle_size(parameters), flags=_HALVINGS_MAX + parameters
+    )
+
+
+def has_enough_rows(effective_rows: float) -> bool:
+    """The rule on a site's working weights w: (sum of w)^2 / (sum of w^2) is at least `EFFECTIVE_ROWS_MIN`."""
+    return effective_rows >= EFFECTIVE_ROWS_MIN * (1 - 1e-9)
+
+
+def fit(objective: Objective, *, is_protected: bool) -> Steps[Fit]:
+    """Raises `Blocked` if a few rows would dominate a site's sums, or determine a coefficient."""
+    start = yield from _find_basis(objective)
+    basis, point, step = start.basis, start.point, start.step
+    loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
+    decrements, refusals = [dot(step, step)], 0
+    for iteration in range(1, ITERATIONS_MAX + 1):
+        with_meat = objective.is_robust and (objective.is_linear or decrements[-1] < _NEARLY_CONVERGED)
+        trial = _Trial(objective, start, point, step, with_meat=with_meat, is_protected=is_protected)
+        totals = yield trial.sum()
+        halvings = max(np.flatnonzero(totals.flags[:_HALVINGS_MAX]).tolist(), default=-1) + 1
+        _require_no_lever(objective.design, start, totals.flags[_HALVINGS_MAX:])
+        sums = _unpack(totals.reals, len(point))
+        refusals += halvings > 0
+        if refusals == _REFUSALS_MAX or (halvings >= _REFUSALS_MAX and iteration > 2):
+            is_separated = objective.can_separate and loss < min(start.loss / 2, 10 * decrements[-1])
+            if is_protected and not is_separated:
+                raise _concentrated(objective.design, start, step)
+            break
+        if halvings or sums.loss > loss + _LOSS_SLACK * (abs(loss) + 1):
+            step = step / (1 << max(halvings, 1))
+            continue
+        root = orthonormalize(sums.information, np.eye(len(point)), np.ones(len(point)))
+        if not (root.is_resolved and root.kept.all()):
+            break
+        whitened = apply(root.transform.T, sums.score)
+        point, step, loss = point + step, apply(root.transform, whitened), sums.loss
+        decrements.append(dot(whitened, whitened))
+        if objective.is_linear:
+            # The first step is exact but for rounding, which matters only to the residuals in the meat.
+            is_done = not with_meat or iteration > 1 or decrements[-1] < _CONVERGED * _NEARLY_CONVERGED * loss
+        else:
+            is_done = decrements[-1] < _CONVERGED and with_meat == objective.is_robust
+        if is_done:
+            variances = _variances(basis, root.transform, sums.meat if with_meat else None)
+            estimates, loss = apply(basis, point + step), max(loss - decrements[-1], 0.0)
+            return Fit(start.kept, start.loss, start.constant, iteration + 1, loss, estimates, variances)
+        if _is_stalled(decrements):
+            break
+    return Fit(start.kept, start.loss, start.constant, iteration + 1, diverging=_fastest(objective.design, start, step))
+
+
+def _find_basis(objective: Objective) -> Steps[_Start]:
+    size = len(objective.design.columns)
+    basis, kept, first = np.eye(size), np.ones(size, np.bool_), None
+    for _ in range(BASIS_ROUNDS_MAX):
+        null = yield from _sum_at_null(objective, basis)
+        first = null.information if first is None else first
+        found = orthonormalize(null.information, basis, np.sqrt(np.abs(np.diag(first))))
+        basis = multiply(basis, found.transform)
+        kept[kept] = found.kept
+        if not kept.any():
+            raise AnalyticsError("No term of the model varies in this cohort. Choose other terms, or another cohort.")
+        if found.is_resolved:
+            means = first[0] * first[0] / first[0, 0] if objective.design.has_intercept else 0
+            spreads = np.sqrt(np.maximum(np.diag(first) - means, 0))
+            point, step = apply(found.transform.T, null.predictor), apply(found.transform.T, null.score)
+            return _Start(basis, kept, spreads, null.loss, null.constant, point, step)
+    raise InconsistentSumsError
+
+
+def _sum_at_null(objective: Objective, basis: Array) -> Steps[NullSums]:
+    def local(frame: Frame) -> Array:
+        sums = objective.at_null(frame, basis)
+        return np.concatenate([[sums.loss, sums.constant], sums.score, sums.predictor, to_triangle(sums.information)])
+
+    size = basis.shape[1]
+    totals = yield from reals(sum_sizes(size, is_robust=False)[0].reals, local)
+    (loss, constant), score, predictor, information = np.split(totals, _NULL_CONSTANTS + size * np.arange(3))
+    return NullSums(float(loss), float(constant), score, predictor, from_triangle(information, size))
+
+
+class _Trial:
+    """One round at `point + step`.
+
+    Newton's method overshoots on skewed columns, and the working weights then concentrate on a few rows. A site where
+    they do halves the step until they don't, sends its sums at that point, and raises a flag so that all discard the
+    total. Sending zeros instead would expose the other sites' sums.
+    """
+
+    def __init__(
+        self, objective: Objective, start: _Start, point: Array, step: Array, *, with_meat: bool, is_protected: bool
+    ) -> None:
+        self._objective, self._start, self._point, self._step = objective, start, point, step
+        self._with_meat, self._is_protected = with_meat, is_protected
+        self._last: tuple[Frame, Array, NDArray[np.bool_]] | None = None
+
+    def sum(self) -> Sum:
+        size = sum_sizes(len(self._point), is_robust=self._with_meat)[1]
+        return Sum(size, lambda frame: ((), self._evaluate(frame)[1]), lambda frame: self._evaluate(frame)[2])
+
+    def _evaluate(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
+        if self._last is None or self._last[0] is not frame:
+            self._last = self._search(frame)
+        return self._last
+
+    def _search(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
+        flags = np.zeros(_HALVINGS_MAX + len(self._point), np.bool_)
+        for halvings in range(_HALVINGS_MAX + 1):
+            point = self._point + self._step / (1 << halvings)
+            sums = self._objective.at_point(frame, self._start.basis, point, with_meat=self._with_meat)
+            meat = to_triangle(sums.meat) if self._with_meat else ()
+            values = np.concatenate([[sums.loss], sums.score, to_triangle(sums.information), meat])
+            if np.abs(values).max() < 1e40 and (has_enough_rows(sums.effective_rows) or not self._is_protected):
+                flags[:halvings] = True
+                flags[_HALVINGS_MAX:][sums.levers] = self._is_protected
+                return frame, values, flags
+        raise _concentrated(self._objective.design, self._start, self._step)
+
+
+def _unpack(totals: Array, size: int) -> PointSums:
+    (loss,), score, information, meat = np.split(totals, [1, 1 + size, 1 + size + triangle_size(size)])
+    meat = from_triangle(meat, size) if meat.size else meat
+    return PointSums(float(loss), score, from_triangle(information, size), meat)
+
+
+def _variances(basis: Array, root: Array, meat: Array | None) -> Array:
+    factor = multiply(basis, root)
+    if meat is None:
+        return row_sums(factor * factor)
+    bread = multiply(factor, root.T)
+    return np.maximum(row_sums(multiply(bread, meat) * bread), 0)
+
+
+def _is_stalled(decrements: list[float]) -> bool:
+    """Near a finite minimum, each step gains a vanishing share of the last one's gain. Toward infinity, it is 1/e."""
+    if len(decrements) < 4 or not _CONVERGED < decrements[-1] < _STALLED:
+        return False
+    return decrements[-1] > decrements[-2] / 5 and decrements[-2] > decrements[-3] / 5
+
+
+def _fastest(design: Design, start: _Start, step: Array) -> tuple[str, ...]:
+    """The columns through which a step changes the linear predictor most."""
+    changes = np.abs(apply(start.basis, step)) * start.spreads
+    return tuple(column.name for column, each in zip(design.columns, changes, strict=True) if each >= changes.max() / 4)
+
+
+def _concentrated(design: Design, start: _Start, step: Array) -> Blocked:
+    return Blocked(
+        Rule.WEIGHTS,
+        f"The fit would rest on fewer than {EFFECTIVE_ROWS_MIN} of a site's rows, mainly through "
+        f"{', '.join(_fastest(design, start, step))}. If that is skewed, use its log() or sqrt(). If it almost "
+        "determines the outcome, remove it.",
+    )
+
+
+def _require_no_lever(design: Design, start: _Start, flags: NDArray[np.bool_]) -> None:
+    if flags.any():
+        terms = dict.fromkeys(design.columns[at].term for at in np.flatnonzero(start.kept)[flags])
+        raise Blocked(
+            Rule.WEIGHTS,
+            f"One row is so extreme in {', '.join(terms)} that the fit would reproduce its outcome (leverage above "
+            f"{LEVERAGE_MAX}). Use log() or sqrt() of the column, or remove the term.",
+        )

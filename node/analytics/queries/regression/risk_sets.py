@@ -1,0 +1,107 @@
+"""The risk sets of one stratum at one site. They never leave the site."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.queries.regression.algebra import Array
+
+
+@dataclass(frozen=True, slots=True)
+class PartialLikelihood:
+    """-2 times the logarithm of Cox's partial likelihood, with the score and the information."""
+
+    loss: float
+    score: Array
+    information: Array
+
+
+class RiskSets:
+    """A stratum's rows as a stream backwards in time, whose running sums are the sums over the risk sets.
+
+    A row is added at its end and, with delayed entry, subtracted at its start. At any one time, the subtractions come
+    first and the events last. So the running sum before a time's events is over the survivors, and the one after them
+    is over the whole risk set.
+    """
+
+    def __init__(self, start: Array | None, stop: Array, is_event: NDArray[np.bool_]) -> None:
+        size = len(stop)
+        times, kinds = stop, 1 + is_event.astype(np.int8)
+        if start is not None:
+            times, kinds = np.concatenate([stop, start]), np.concatenate([kinds, np.zeros(size, np.int8)])
+        order = np.argsort(kinds, kind="stable")
+        order = order[np.argsort(-times[order], kind="stable")]
+        self._rows, self._signs = order % size, np.where(order < size, 1.0, -1.0)
+        self._events = np.flatnonzero(kinds[order] == 2)
+        """The events' positions in the stream."""
+        firsts = np.flatnonzero(np.diff(times[order[self._events]], prepend=np.inf))
+        self._ties = np.diff(firsts, append=len(self._events))
+        """The number of events at each time that has any."""
+        self._firsts = firsts
+        self._before, self._after = self._events[firsts], self._events[firsts] + self._ties
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def compared_events(self) -> NDArray[np.intp]:
+        """The rows with an event at which another row was at risk."""
+        at_risk = np.cumsum(self._signs)[self._after - 1]
+        return self._rows[self._events[np.repeat(at_risk > 1, self._ties)]]
+
+    def evaluate(
+        self, predictor: Array, columns: Callable[[NDArray[np.intp]], Array], chunks: Iterable[slice], *, efron: bool
+    ) -> PartialLikelihood:
+        """`columns` gives the transposed design matrix of some rows, and `chunks` divides the stream."""
+        predictor = (predictor - predictor.max())[self._rows]
+        risks = np.exp(predictor) * self._signs
+        running = np.concatenate([[0], np.cumsum(risks)])
+        # Efron's denominator for the j-th of d tied events moves j/d of the way from the risk set to the survivors.
+        time = np.repeat(np.arange(len(self._ties)), self._ties)
+        share = (np.arange(len(time)) - self._firsts[time]) / self._ties[time] * efron
+        inverse = 1 / ((1 - share) * running[self._after][time] + share * running[self._before][time])
+        on_all, on_survivors = (1 - share) * inverse, share * inverse
+
+        # An entry of the stream is part of every running sum after it.
+        hazards = np.bincount(self._after[time] - 1, on_all, len(self) + 1)
+        hazards[:-1] += np.bincount(self._before[time], on_survivors, len(self) + 1)[1:]
+        expected = risks * np.cumsum(hazards[-2::-1])[::-1]
+        residuals = -expected
+        residuals[self._events] += 1
+
+        products = [np.bincount(time, each) for each in (on_all**2, on_all * on_survivors, on_survivors**2)]
+        score, information = self._derivatives(columns, chunks, risks, expected, residuals, np.array(products))
+        return PartialLikelihood(float(-2 * (predictor[self._events] + np.log(inverse)).sum()), score, information)
+
+    def _derivatives(
+        self,
+        columns: Callable[[NDArray[np.intp]], Array],
+        chunks: Iterable[slice],
+        risks: Array,
+        expected: Array,
+        residuals: Array,
+        products: Array,
+    ) -> tuple[Array, Array]:
+        size = len(columns(self._rows[:0]))
+        score, moments, means = np.zeros(size), np.zeros((size, size)), np.zeros((size, size))
+        carried, waiting = np.zeros((size, 1)), np.zeros((size, 0))
+        for chunk in chunks:
+            values = columns(self._rows[chunk])
+            score += values @ residuals[chunk]
+            moments += (values * expected[chunk]) @ values.T
+            running = np.cumsum(np.hstack([carried, values * risks[chunk]]), axis=1)
+            carried = running[:, -1:]
+            begun = self._before[slice(*np.searchsorted(self._before, [chunk.start, chunk.stop]))]
+            ended = slice(*np.searchsorted(self._after, [chunk.start, chunk.stop], "right"))
+            at_risk = running[:, self._after[ended] - chunk.start]
+            # A time's events may continue in the next chunk.
+            survivors, waiting = np.hsplit(np.hstack([waiting, running[:, begun - chunk.start]]), [at_risk.shape[1]])
+            both, mixed, neither = products[:, ended]
+            means += (at_risk * both + survivors * mixed) @ at_risk.T
+            if neither.any():
+                means += (at_risk * mixed + survivors * neither) @ survivors.T
+        information = moments - means
+        # What remains of a column that is constant within every risk set is rounding error.
+        varies = ~(np.abs(np.diag(information)) <= 1e-12 * np.diag(moments))
+        return score * varies, information * np.multiply.outer(varies, varies)
