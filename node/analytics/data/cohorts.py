@@ -44,7 +44,7 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
     for name in query.complete_columns:
         if not selected.present(name).all():
             raise Blocked(
-                Rule.DOMAIN,
+                Rule.MISSING,
                 f"cohort {query.cohort!r} has missing values in {name!r}: choose a cohort that is complete in it",
             )
     return selected

@@ -71,16 +71,7 @@ class Site:
         return self.cohorts[cohort]
 
     def _blocked(self, cohort: str, rule: Rule) -> Blocked:
-        return Blocked(rule, explain_cohort_veto(self.plan, cohort, rule))
-
-
-def explain_cohort_veto(plan: Plan, cohort: str, rule: Rule) -> str:
-    """What an analyst is told when an unknown site vetoes a cohort."""
-    cause = "has or excludes" if rule is Rule.COHORT_SIZE else "differs from another cohort by"
-    return (
-        f"at one or more sites, cohort {cohort!r} {cause} fewer than {plan.k} rows. Choose another cohort, or ask the "
-        "owners whose approval listed this one to run `lepton study approve` again with --trim-cohorts"
-    )
+        return Blocked(rule, f"cohort {cohort!r} isolates fewer than {self.plan.k} rows: approve with --trim-cohorts")
 
 
 def open_site(

@@ -7,11 +7,11 @@ from node.analytics.sums.procedure import Procedure
 _ADVICE = {
     Rule.COHORT_SIZE: (
         "Cohort {cohort} is empty, or it includes or excludes fewer than {k} of a site's rows. Choose another with "
-        "--cohort, or ask the owners whose approval listed it to run `lepton study approve` again with --trim-cohorts."
+        "--cohort, or run `lepton study amend` and ask the owners to approve that with --trim-cohorts."
     ),
     Rule.COHORT_DIFFERENCE: (
         "At one or more sites, cohort {cohort} differs from an earlier cohort by fewer than {k} rows. "
-        "Use that one, or ask the owners whose approval listed it to approve again with --trim-cohorts."
+        "Use that one, or run `lepton study amend` and ask the owners to approve that with --trim-cohorts."
     ),
     Rule.MISSING: (
         "Cohort {cohort} has missing values in a column that this query needs complete ({columns}). "
