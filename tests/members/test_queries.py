@@ -1,13 +1,281 @@
 """Queries on whole members: beside each other and training, across restarts, and with uncooperative peers."""
 
+import asyncio
+import hashlib
+import json
+import os
+import signal
+from dataclasses import replace
+from pathlib import Path
+
 import pytest
 
-from tests.tools.study_cluster import study_cluster
+from node.analytics.spec.descriptive import Count
+from node.analytics.sums.state import Transcript, encode_state
+from node.base.codec import encode
+from node.base.ports import PeerRefused
+from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
+from node.engine.exchange.requests import ask_for
+from node.engine.training.algorithms.statistics import Statistics
+from node.engine.training.requests import ModelRequest
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
+from node.operator import OperatorRefusal
+from tests.tools.proposals import proposal
+from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, study_cluster
+from tests.tools.variants import long
 
 pytestmark = pytest.mark.slow
 
+OLDER = Count(cohort="older")
 
-async def test_an_analyst_without_data_counts_the_rows_of_three_sites():
+
+async def fetch(net, asker, source, request):
+    return await anext(net.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
+
+
+async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_on_disk():
     async with study_cluster() as net:
         await net.start()
-        assert (await net.run())["result"]["rows"] == 210
+        idle = [member.up.training.status() for member in net.cluster.running]
+
+        queries = [await net.ask(OLDER if at % 2 else COUNT) for at in range(QUERIES_AT_ONCE_MAX + 2)]
+        results = [await net.result(query) for query in queries]
+
+        assert [result["result"]["rows"] for result in results] == [210, 120] * 5
+        assert (results[1]["result"]["excluded"], results[1]["sites"]) == (90, ["m1", "m2", "m3"])
+        assert hashlib.sha256(results[0]["state"].encode()).digest() == net.job(queries[0]).model
+        assert await net.calls("m2").result(queries[0]) == results[0]
+        listed = net.read("m1", "study", study=net.id.hex()[:8])["queries"]
+        assert [query["id"] for query in listed] == [query.hex() for query in reversed(queries)]
+        assert {(query["analyst"], query["state"], query["masked"]) for query in listed} == {(ANALYST, "done", True)}
+        await net.cluster.until(lambda: not any(map(net.sealed, net.cluster.members)), WAIT_S)
+        assert [member.up.training.status() for member in net.cluster.running] == idle
+        for member in net.cluster.running:
+            assert member.up.backend.jobs(None) == []
+            assert len(list(member.folder.models.glob("*/*"))) == len(queries)
+            assert not list(member.folder.tracking.glob("*"))
+            with pytest.raises(OperatorRefusal, match="is a query"):
+                member.up.backend.models(queries[0])
+        assert not net.calls(ANALYST).data.workers
+
+
+@pytest.mark.parametrize(("owners", "analyst"), [(2, False), (1, False), long(2, True), long(1, True)])
+async def test_small_networks(owners, analyst):
+    async with study_cluster(owners, analyst=analyst) as net:
+        await net.start()
+
+        query = await net.ask()
+
+        assert (await net.result(query))["result"]["rows"] == [60, 130][owners - 1]
+        assert (await net.ended(query))["masked"] == (owners + analyst >= 3)
+
+
+STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), ("commit-masked", 1), ("finish", 0)]
+
+
+@pytest.mark.parametrize(
+    ("victim", "after", "steps"),
+    [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS), long(ANALYST, True, STEPS)],
+)
+async def test_a_restarted_member_continues_in_every_phase(victim, after, steps):
+    async with study_cluster() as net:
+        await net.start()
+        for method, skip in steps:
+            hold = net.hold(victim, method, skip=skip, after=after)
+            query = await net.ask()
+            await net.cluster.until(hold.reached.is_set, WAIT_S)
+
+            await net.cluster.kill(victim)
+            await net.cluster.restart(victim)
+
+            assert (await net.result(query))["result"]["rows"] == 210, method
+            assert (await net.calls(victim).result(query))["result"]["rows"] == 210
+        await net.cluster.until(lambda: not net.sealed(victim), WAIT_S)
+
+
+async def test_a_query_waits_for_an_offline_site_and_ends_after_ten_minutes():
+    async with study_cluster() as net:
+        await net.start()
+        hold = net.hold("m2", "commit-masked", skip=1)
+        running = await net.ask()
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        await net.cluster.kill("m2")
+        proposed = await net.ask()
+        await net.cluster.until(lambda: net.read("m1", "query", query=proposed.hex())["awaited"] == ["m2"], WAIT_S)
+        assert any("state" in name for name in net.sealed("m2"))
+
+        net.cluster.clock.ahead_ms = 2 * QUERY_WAIT_MS
+
+        for query in (running, proposed):
+            summary = await net.ended(query)
+            assert (summary["state"], summary["reason"]) == ("failed", "waited ten minutes for m2")
+        await net.cluster.restart("m2")
+        await net.cluster.until(lambda: not any(map(net.sealed, net.cluster.members)), WAIT_S)
+
+
+async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
+    async with study_cluster(4, analyst=False) as net:
+        await net.start(owners=("m1", "m2", "m3"))
+        done = await net.ask()
+        result = await net.result(done)
+        hold = net.hold("m2", "reduced", skip=1)
+        query = await net.ask()
+        await net.cluster.until(lambda: hold.reached.is_set() and net.job(query, "m3").training_round == 2, WAIT_S)
+
+        with pytest.raises(PeerRefused, match="only the final state"):
+            await fetch(net, "m1", "m3", ModelRequest(query, 1, net.job(query, "m3").model))
+        with pytest.raises(PeerRefused, match="only the job's participants"):
+            await fetch(net, "m4", "m3", ModelRequest(done, 2, net.job(done).model))
+        with pytest.raises(OperatorRefusal, match="only the query's participants"):
+            await net.calls("m4").result(done)
+        await net.cluster.kill("m2")
+        folder = net.cluster["m2"].folder
+        states = list(folder.inputs.glob("*-state-*"))
+        assert states
+        for path in (*states, *folder.models.glob("*/*")):
+            assert encode_state(Transcript()) not in path.read_bytes()
+            path.unlink()
+        await net.cluster.restart("m2")
+
+        assert (await net.ended(query))["reason"] == "m2 left: computation-failed"
+        assert await net.calls("m2").result(done) == result
+
+
+async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(monkeypatch):
+    async with study_cluster() as net:
+        await net.start()
+        honest, advance = net.calls("m1").data, Statistics.advance
+
+        def steered(self, *arguments):
+            state = advance(self, *arguments)
+            return state if self._rows is honest else replace(state, header=b"per-site rules\n")
+
+        monkeypatch.setattr(Statistics, "advance", steered)
+        query = await net.ask()
+
+        assert (await net.ended(query))["state"] == "failed"
+        assert net.job(query).training_round == 1
+
+
+async def test_each_member_refuses_what_a_client_should_not_have_asked():
+    async with study_cluster(2) as net:
+        await net.start()
+        # The analyst's own daemon would refuse first.
+        net.calls(ANALYST).agent._submit = lambda *call: asyncio.sleep(0)
+
+        def recipe(**query):
+            fields = {"algorithm": "statistics", "query": {"kind": "count"} | query, "version": 1}
+            return json.dumps(fields, sort_keys=True, separators=(",", ":")).encode()
+
+        for changes, reason in [
+            ({"recipe": recipe(cohort="oldest")}, "older"),
+            ({"recipe": recipe(where="age == 31")}, "invalid"),
+            ({"recipe": recipe() + b" "}, "not canonical"),
+            ({"recipe": b'{"label":"disease"}'}, "invalid"),
+            ({"recipe": b"\xff\n" + b"[" * 5000}, "invalid"),
+            ({"recipe": recipe(**{"a\u202e" * 500: 1})}, "invalid"),
+            ({"rounds": 50}, "terms are not those of its query"),
+            ({"name": "glm"}, "terms are not those of its query"),
+            ({"name": "unlisted"}, "terms are not those of its query"),
+        ]:
+            query = await net.ask(**changes)
+            summary = await net.ended(query)
+
+            assert (summary["state"], net.job(query).approvals) == ("refused", ()), changes
+            assert reason in summary["reason"]
+
+
+async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
+    async with study_cluster(2) as net:
+        await net.start(kinds=("glm",))
+        approved, refused, cancelled = await net.ask(), await net.ask(), await net.ask()
+        net.cluster.clock.ahead_ms = 2 * QUERY_WAIT_MS
+        await net.cluster.until(lambda: net.job(approved, "m1").approvals, WAIT_S)
+
+        waiting = net.read("m1", "query", query=approved.hex())
+        assert (waiting["state"], waiting["awaited"]) == ("waiting", ["m1", "m2"])
+        assert "does not approve count queries automatically" in waiting["decision"]
+        assert net.read(ANALYST, "query", query=approved.hex())["decision"] == ""
+        with pytest.raises(OperatorRefusal, match="no result: it is waiting"):
+            await net.calls(ANALYST).result(approved)
+        await net.submit("m2", training.CONTRACT, "refuse", training.Refuse(refused, "no"))
+        for org in net.owners:
+            assert (await net.calls(org).approve_query(approved)).accepted
+
+        assert (await net.result(approved))["result"]["rows"] == 130
+        assert (await net.ended(refused))["reason"] == "m2 refused: no"
+        with pytest.raises(OperatorRefusal, match="it is refused"):
+            await net.calls("m1").approve_query(refused)
+        assert net.read("m1", "query", query=cancelled.hex())["state"] == "waiting"
+
+
+async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
+    async with study_cluster() as net:
+        whole = await net.start()
+        await net.propose()
+        for org in net.owners:
+            await net.approve(org, choices={"drop_incomplete": ["score"] if org == "m1" else []})
+        hold = net.hold("m1", "commit-masked")
+        submit, late = net.cluster["m1"].up.training._submit, await net.ask(study=whole)
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        plain = net.cluster["m1"].up.submitter.tell
+        net.cluster["m1"].up.training._submit = lambda *call: (submit if late in call[2] else plain)(*call)
+
+        assert (await net.run())["result"]["rows"] == 209
+        hold.released.set()
+
+        summary = await net.ended(late)
+        assert (summary["state"], summary["rule"]) == ("failed", "cohort-difference")
+        assert "differs from" in summary["advice"]
+        job = net.job(late)
+        assert "m1" not in [early.org for early in job.early]
+        assert job.training_round == 1 or "m1" not in [commitment.org for commitment in job.current.commitments]
+
+
+async def test_the_worker_stays_warm_survives_a_crash_and_stops_with_its_study():
+    async with study_cluster(1, analyst=False) as net:
+        await net.start()
+        workers = net.calls("m1").data.workers
+        pid = workers[net.id].client.pid
+
+        await net.run()
+        assert workers[net.id].client.pid == pid
+        assert "torch" not in Path(f"/proc/{pid}/maps").read_text()  # noqa: ASYNC240
+        os.kill(pid, signal.SIGKILL)
+        assert (await net.run())["result"]["rows"] == 60
+        client = workers[net.id].client
+        assert client.pid not in (None, pid)
+
+        await net.submit("m1", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))
+        await net.cluster.until(lambda: not workers and client.pid is None, WAIT_S)
+
+
+@pytest.mark.long
+async def test_queries_run_during_a_training_job_without_changing_its_status():
+    recipe = {
+        "label": "disease",
+        "columns": [{"kind": "numeric", "name": "age"}],
+        "model": {"kind": "logistic"},
+        "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
+        "seed": 0,
+    }
+    async with study_cluster(2, analyst=False) as net:
+        await net.start()
+        terms = training.JobTerms("job", "tests", (), 3, 2, json.dumps(recipe).encode(), progress_deadline_ms=600_000)
+        job = await net.submit("m1", training.CONTRACT, *proposal(terms))
+        engine, hold = net.cluster["m1"].up.training, net.hold("m1", "reduced", skip=1)
+        for org in net.owners:
+            await net.cluster[org].up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        held, plain = engine._submit, net.cluster["m1"].up.submitter.tell
+        engine._submit = lambda *call: (held if job in call[2] else plain)(*call)
+        before = engine.status() | {"progress": {}}
+
+        assert (await net.run())["result"]["rows"] == 130
+
+        assert engine.status() | {"progress": {}} == before
+        assert (before["job"], list(before["losses"])) == (job.hex(), [1, 2])
+        hold.released.set()
+        await net.cluster.until(lambda: net.job(job).state is training.JobState.DONE, WAIT_S)
+        assert [listed["id"] for listed in net.cluster["m1"].up.backend.jobs(None)] == [job.hex()]

@@ -1,5 +1,6 @@
 """Studies on in-process members, through their daemons' operator calls and without a client's checks."""
 
+import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -44,6 +45,11 @@ def write_rows(member, rows, name="rows.csv"):
     (member.folder.root / name).write_text("\n".join(lines) + "\n")
 
 
+class Hold:
+    def __init__(self):
+        self.reached, self.released = asyncio.Event(), asyncio.Event()
+
+
 class Studies:
     """Proposes, approves and queries studies. Calls refer to the last study unless they name one."""
 
@@ -64,6 +70,30 @@ class Studies:
 
     def job(self, query, org=None):
         return training.job(view(self.cluster[org or self.analyst].up.store.state, training.CONTRACT), query)
+
+    def hold(self, org, method, *, skip=0, after=False):
+        """Delay a member's transaction of the rounds, or all that follow it, until the hold is `released`."""
+        engine, hold = self.cluster[org].up.training, Hold()
+        submit, seen = engine._submit, []
+
+        async def held(contract, called, payload):
+            if called == method and payload not in seen:
+                seen.append(payload)
+            if hold.reached.is_set():
+                await hold.released.wait()
+            elif len(seen) > skip:
+                if after:
+                    await submit(contract, called, payload)
+                hold.reached.set()
+                await hold.released.wait()
+            await submit(contract, called, payload)
+
+        engine._submit = held
+        return hold
+
+    def sealed(self, org):
+        """The names of a member's encrypted inputs, states and keys."""
+        return sorted(path.name for path in self.cluster[org].folder.inputs.iterdir())
 
     async def submit(self, org, contract, method, payload):
         """Returns the transaction's id, once every running member has its block."""

@@ -6,6 +6,8 @@ of the `algorithms`, which reaches this member's data through `site`. `loading` 
 `models` provides base models. `pieces` and `serving` exchange data with other members. `files` and `updates` store
 models and updates, `retention` restores and prunes them, and `results` offers them to the operator. `egress` limits
 what may leave this organisation. `isolation` confines errors to their job, and `report` holds what the operator sees.
+
+The queries of studies are jobs too. They run beside the current training job, and are in none of its reports.
 """
 
 from node.engine.training.egress import EgressPolicy

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import structlog
@@ -17,6 +18,7 @@ from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.averaging.round_plan import ledger_reason
 from node.engine.capability import Capability
+from node.engine.containment import contain_errors
 from node.engine.training.algorithms.statistics import computation_of, study_of
 from node.engine.training.secure import JobKeyStore
 from node.ledger.contracts import studies, training
@@ -73,7 +75,10 @@ class QueryAgent(Capability):
                 queries = training.open_queries(view(self._state, training.CONTRACT))
                 queries = [query for query in queries if self._org in query.terms.participants]
                 for query in queries:
-                    await self._answer(study_of(self._state, query), query, group)
+                    with contain_errors(partial(_log_bug, query)) as attempt:
+                        await self._answer(study_of(self._state, query), query, group)
+                    if attempt.has_failed and is_awaited(query, self._org):
+                        await self._refuse(query, "Checking the query failed unexpectedly. Its log has the traceback.")
                 self._loading = {id_: task for id_, task in self._loading.items() if not task.done()}
                 self._data.held_out.forget({query.id for query in queries})
                 await self._data.stop_unused()
@@ -125,8 +130,11 @@ class QueryAgent(Capability):
                 if self._org in study.terms.owners and study.id not in self._loading and query.name != "validate":
                     self._loading[study.id] = group.create_task(self._load(study))
             if why is not None:
-                refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())
-                await self._submit(training.CONTRACT, "refuse", encode(refusal))
+                await self._refuse(query, why)
+
+    async def _refuse(self, query: JobView, why: str) -> None:
+        refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())
+        await self._submit(training.CONTRACT, "refuse", encode(refusal))
 
     async def _load(self, study: StudyView) -> None:
         """Read the rows while the query starts. If that fails, its first round tries again and reports the error."""
@@ -136,3 +144,7 @@ class QueryAgent(Capability):
 
     def _now_ms(self) -> int:
         return later_ms(self._state, self._clock.now().wall_ms)
+
+
+def _log_bug(query: JobView, error: Exception) -> None:
+    log.error("cannot check a query", job=query.id.hex(), exc_info=error)

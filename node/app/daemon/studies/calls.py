@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from node.analytics.errors import AnalyticsError
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import resolve_id
-from node.app.daemon.studies.agent import QueryAgent
+from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import StudyData
@@ -68,7 +68,8 @@ class StudyCalls:
             state = query_summary(study, job, self.org)["state"]
             raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")
         if (why := await self.agent.why_refused(study, job)) is not None:
-            raise OperatorRefusal(f"cannot approve the query: {self.data.errors.get(study.id) or why}")
+            cause = self.data.errors.get(study.id, why) if why == DATA_UNUSABLE else why
+            raise OperatorRefusal(f"cannot approve the query: {cause}")
         try:
             method, payload = await self.agent.approval(job)
         except OSError as error:

@@ -39,8 +39,9 @@ class SecureAggregation:
         return self._server.served()
 
     def notes(self) -> list[str]:
-        """Warnings about the running rounds, for this member's status."""
-        return [running.data.note for running in self._running.values() if running.data.note is not None]
+        """Warnings about the running training rounds, for this member's status."""
+        rounds = [running for running in self._running.values() if running.view and running.view.job.study is None]
+        return [running.data.note for running in rounds if running.data.note is not None]
 
     async def require_key(self, job: JobView) -> None:
         """Raise `LearnerError` if this member has lost its key for the job."""

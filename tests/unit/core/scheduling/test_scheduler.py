@@ -14,8 +14,9 @@ from node.core.scheduling import (
     SendPresent,
     WorkOn,
 )
-from node.core.scheduling.scheduler import PRESENT_AGAIN_MS
+from node.core.scheduling.scheduler import PRESENT_AGAIN_MS, QUERIES_AT_ONCE_MAX
 from node.ledger.contracts.training import JobState, JobTerms, JobView, LeftOut
+from node.ledger.contracts.training.exact import exact_options
 
 ME = OrgId("m0")
 MODEL = Digest(b"m" * 32)
@@ -124,3 +125,17 @@ def test_a_finished_jobs_model_is_fetched_once_unless_held():
     holder.step(ModelHeld(done.id, MODEL), now=at(0))
     assert holder.step(seen(done), now=at(1)) == []
     assert Scheduler(OrgId("m7")).step(seen(done), now=at(0)) == []
+
+
+def test_the_oldest_queries_run_beside_the_training_job():
+    scheduler, job = Scheduler(ME), a_job(99, started=50)
+    options = exact_options(2, MODEL)
+    queries = [a_job(number, started=number, options=options) for number in range(QUERIES_AT_ONCE_MAX + 1)]
+
+    first = scheduler.step(seen(*queries, job), now=at(0))
+    done = replace(queries[0], state=JobState.DONE, model=MODEL)
+    second = scheduler.step(seen(done, *queries[1:], job), now=at(0))
+
+    assert first == [WorkOn(job.id), *(WorkOn(query.id) for query in queries[:-1])]
+    assert second == [EndWork(done.id), WorkOn(queries[-1].id)]
+    assert scheduler.current == job.id

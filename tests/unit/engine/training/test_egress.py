@@ -152,3 +152,16 @@ async def test_only_a_member_that_clips_its_update_logs_it(tmp_path):
     norm = np.linalg.norm(world.members["m0"].learner.update(1))
     logged = {org: [line for line in member.log if "egress" in line] for org, member in world.members.items()}
     assert logged == {"m0": [f"egress policy: clipped the update's norm from {norm:.4g} to 1"], "m1": [], "m2": []}
+
+
+@pytest.mark.parametrize(
+    ("policy", "sites", "violated"),
+    [
+        (EgressPolicy(k_min=5, values_max=100, contributors_min=3, require_secure=True), 3, []),
+        (EgressPolicy(norm_max=0.1, allow_open_columns=False), 1, []),
+        (EgressPolicy(k_min=6, values_max=99, epsilon_max=8), 3, ["k_min", "values_max", "epsilon_max"]),
+        (EgressPolicy(contributors_min=3, require_secure=True), 2, ["require_secure", "contributors_min"]),
+    ],
+)
+def test_a_study_counts_only_its_data_owners(policy, sites, violated):
+    assert [text.split()[0] for text in policy.study_violations(5, sites, 100)] == [f"egress.{key}" for key in violated]
