@@ -19,6 +19,7 @@ from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
+from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
@@ -135,6 +136,10 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     "training-ddp": Benchmark(("ddp_over_torchrun",), lambda place: measure_ddp(place.root)),
     "training-dask": Benchmark(("dask_round_over_local",), lambda place: measure_dask(place.root)),
+    "statistics-rounds": Benchmark(("glm_round_over_training_round",), lambda place: measure_rounds(place.root)),
+    "statistics-large": Benchmark(
+        ("glm_over_statsmodels", "glm_memory_over_design"), lambda place: measure_large(place.root), seconds_max=900
+    ),
     "scenarios": Benchmark(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True
     ),
@@ -181,5 +186,6 @@ PARTS: Mapping[str, Benchmark] = {
     "wan-outbound": Benchmark(
         ("outbound_round_over_direct",), lambda place: measure_outbound(place.root), on_request=True
     ),
+    "wan-statistics": Benchmark(("glm_at_100_ms_s",), lambda place: measure_far_apart(place.root), on_request=True),
     "wan-cut": Benchmark(("cut_round_over_deadline",), lambda place: measure_cut(place.root), on_request=True),
 }

@@ -83,7 +83,7 @@ class FarApart(ProcessCluster):
 
 
 @asynccontextmanager
-async def _far_apart(root: Path, shape: Shape, model: Mapping[str, object] | None = None) -> AsyncIterator[FarApart]:
+async def far_apart(root: Path, shape: Shape, model: Mapping[str, object] | None = None) -> AsyncIterator[FarApart]:
     """Four founded members that do not run yet; their job is in `job.json`."""
     scenario = read_scenario("heart")
     members = member_names(scenario, None)
@@ -104,7 +104,7 @@ async def _far_apart(root: Path, shape: Shape, model: Mapping[str, object] | Non
 
 async def measure_delays(root: Path) -> list[Metric]:
     """`round_delays`. Raises `ClusterError`, `OperatorError`."""
-    async with _far_apart(root, FAR) as cluster:
+    async with far_apart(root, FAR) as cluster:
         await cluster.link()
         _, far = await cluster.train(ROUNDS)
         cluster.links.shape(FARTHER)
@@ -116,7 +116,7 @@ async def measure_delays(root: Path) -> list[Metric]:
 
 async def measure_big_model(root: Path) -> list[Metric]:
     """`big_model_over_minimum`. Raises `ClusterError`, `OperatorError`."""
-    async with _far_apart(root, SLOW, BIG_MODEL) as cluster:
+    async with far_apart(root, SLOW, BIG_MODEL) as cluster:
         await cluster.link()
         job, records = await cluster.train(BIG_ROUNDS)
         ended = await settle(cluster, job)
@@ -132,7 +132,7 @@ async def measure_big_model(root: Path) -> list[Metric]:
 
 async def measure_outbound(root: Path) -> list[Metric]:
     """`outbound_round_over_direct`. Raises `ClusterError`, `OperatorError`."""
-    async with _far_apart(root, NEAR) as cluster:
+    async with far_apart(root, NEAR) as cluster:
         await cluster.link()
         _, direct = await cluster.train(ROUNDS)
         await asyncio.to_thread(cluster.stop)
@@ -148,7 +148,7 @@ async def measure_outbound(root: Path) -> list[Metric]:
 
 async def measure_cut(root: Path) -> list[Metric]:
     """`cut_round_over_deadline`. Raises `ClusterError`, `OperatorError`."""
-    async with _far_apart(root, NEAR) as cluster:
+    async with far_apart(root, NEAR) as cluster:
         await cluster.link()
         cutting = asyncio.create_task(_cut_while_training(cluster))
         try:
