@@ -28,7 +28,8 @@ import psutil
 import pyarrow as pa
 from pyarrow import parquet
 
-from node.api import Member, StatsResult
+from node.api import Member
+from node.api.stats_result import StatsResult
 from node.base.types import Digest
 from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
