@@ -8,10 +8,13 @@ import signal
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 
-from node.analytics.spec.descriptive import Count
+from node.analytics.spec.descriptive import Count, Table1
+from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
+from node.app.daemon.work_metrics import pending_approvals
 from node.base.codec import encode
 from node.base.ports import PeerRefused
 from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
@@ -22,7 +25,7 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from node.operator import OperatorRefusal
 from tests.tools.proposals import proposal
-from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, study_cluster
+from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, rows_of, study_cluster
 from tests.tools.variants import long
 
 pytestmark = pytest.mark.slow
@@ -34,15 +37,16 @@ async def fetch(net, asker, source, request):
     return await anext(net.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
 
 
-async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_on_disk():
+@pytest.mark.parametrize("count", [2, long(QUERIES_AT_ONCE_MAX + 2)])
+async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_on_disk(count):
     async with study_cluster() as net:
         await net.start()
         idle = [member.up.training.status() for member in net.cluster.running]
 
-        queries = [await net.ask(OLDER if at % 2 else COUNT) for at in range(QUERIES_AT_ONCE_MAX + 2)]
+        queries = [await net.ask(OLDER if at % 2 else COUNT) for at in range(count)]
         results = [await net.result(query) for query in queries]
 
-        assert [result["result"]["rows"] for result in results] == [210, 120] * 5
+        assert [result["result"]["rows"] for result in results] == [210, 120] * (count // 2)
         assert (results[1]["result"]["excluded"], results[1]["sites"]) == (90, ["m1", "m2", "m3"])
         assert hashlib.sha256(results[0]["state"].encode()).digest() == net.job(queries[0]).model
         assert await net.calls("m2").result(queries[0]) == results[0]
@@ -60,7 +64,7 @@ async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_
         assert not net.calls(ANALYST).data.workers
 
 
-@pytest.mark.parametrize(("owners", "analyst"), [(2, False), (1, False), long(2, True), long(1, True)])
+@pytest.mark.parametrize(("owners", "analyst"), [long(2, False), long(1, False), long(2, True), long(1, True)])
 async def test_small_networks(owners, analyst):
     async with study_cluster(owners, analyst=analyst) as net:
         await net.start()
@@ -79,7 +83,7 @@ STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), (
     [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS), long(ANALYST, True, STEPS)],
 )
 async def test_a_restarted_member_continues_in_every_phase(victim, after, steps):
-    async with study_cluster() as net:
+    async with study_cluster(2) as net:
         await net.start()
         for method, skip in steps:
             hold = net.hold(victim, method, skip=skip, after=after)
@@ -89,11 +93,27 @@ async def test_a_restarted_member_continues_in_every_phase(victim, after, steps)
             await net.cluster.kill(victim)
             await net.cluster.restart(victim)
 
-            assert (await net.result(query))["result"]["rows"] == 210, method
-            assert (await net.calls(victim).result(query))["result"]["rows"] == 210
+            assert (await net.result(query))["result"]["rows"] == 130, method
+            assert (await net.calls(victim).result(query))["result"]["rows"] == 130
         await net.cluster.until(lambda: not net.sealed(victim), WAIT_S)
 
 
+@pytest.mark.long
+async def test_a_regression_and_a_cohort_table_equal_those_of_the_pooled_rows():
+    async with study_cluster() as net:
+        await net.start()
+        rows = [row for org in net.owners for row in rows_of(org)]
+        age, male, disease = np.array([(row[0], row[2] == "M", row[3]) for row in rows], float).T
+
+        fit = await net.ask(glm_query("age ~ sex + disease", net.plans[net.id][0]))
+        table = await net.ask(Table1(variables=("age",)))
+
+        expected = np.linalg.lstsq(np.column_stack([np.ones_like(age), male, disease]), age, rcond=None)[0]
+        assert [term["estimate"] for term in (await net.result(fit))["result"]["terms"]] == pytest.approx(expected)
+        assert (await net.result(table))["result"]["rows"] == len(rows)
+
+
+@pytest.mark.long
 async def test_a_query_waits_for_an_offline_site_and_ends_after_ten_minutes():
     async with study_cluster() as net:
         await net.start()
@@ -142,6 +162,7 @@ async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
         assert await net.calls("m2").result(done) == result
 
 
+@pytest.mark.long
 async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(monkeypatch):
     async with study_cluster() as net:
         await net.start()
@@ -159,7 +180,7 @@ async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(mo
 
 
 async def test_each_member_refuses_what_a_client_should_not_have_asked():
-    async with study_cluster(2) as net:
+    async with study_cluster(1) as net:
         await net.start()
         # The analyst's own daemon would refuse first.
         net.calls(ANALYST).agent._submit = lambda *call: asyncio.sleep(0)
@@ -196,6 +217,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         waiting = net.read("m1", "query", query=approved.hex())
         assert (waiting["state"], waiting["awaited"]) == ("waiting", ["m1", "m2"])
         assert "does not approve count queries automatically" in waiting["decision"]
+        assert pending_approvals(net.cluster["m1"].up.store.state, "m1")["query"] == 3
         assert net.read(ANALYST, "query", query=approved.hex())["decision"] == ""
         with pytest.raises(OperatorRefusal, match="no result: it is waiting"):
             await net.calls(ANALYST).result(approved)
@@ -210,6 +232,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         assert net.read("m1", "query", query=cancelled.hex())["state"] == "waiting"
 
 
+@pytest.mark.long
 async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
     async with study_cluster() as net:
         whole = await net.start()

@@ -5,6 +5,7 @@ import pytest
 from node.analytics.spec.descriptive import Count
 from node.app.daemon.studies.agent import DATA_UNUSABLE
 from node.app.daemon.studies.data import IDLE_MS
+from node.app.daemon.work_metrics import pending_approvals
 from node.engine.training.algorithms.statistics import OWN_CELLS
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts import studies
@@ -45,6 +46,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
                 await net.calls(org).approve(study, options)
         assert not list(net.cluster["m1"].folder.approvals.iterdir())
         assert net.read("m1", "studies")[0]["awaited"] == ["m1"]
+        assert pending_approvals(net.cluster["m1"].up.store.state, "m1")["study"] == 1
 
 
 async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts_constrain_it():
@@ -71,6 +73,7 @@ async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts
         assert unrelated["rule"] == "cohort-difference"
 
 
+@pytest.mark.long
 async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_with_other_owners():
     async with study_cluster(4, analyst=False) as net:
 

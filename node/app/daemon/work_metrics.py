@@ -5,11 +5,14 @@ import math
 from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import read_agreements
 from node.app.daemon.queries.membership import read_membership
+from node.app.daemon.studies.checks import needs_person
 from node.base.ports import StateReader
 from node.base.types import OrgId
-from node.ledger.contracts import resources, tasks, training
+from node.engine.training.algorithms.statistics import study_of
+from node.ledger.contracts import resources, studies, tasks, training
 from node.ledger.contracts.contract import view
-from node.operator import shapes
+from node.ledger.system import head
+from node.operator import LISTED_MAX, shapes
 
 
 def pending_approvals(state: StateReader, org: OrgId) -> dict[str, int]:
@@ -20,6 +23,14 @@ def pending_approvals(state: StateReader, org: OrgId) -> dict[str, int]:
         "job": sum(
             org in job.terms.participants and all(approval.org != org for approval in job.approvals)
             for job in training.jobs_in(view(state, training.CONTRACT), training.JobState.PROPOSED)
+        ),
+        "study": sum(
+            org in study.waiting_for and not study.is_expired(head(state).time_ms)
+            for study in studies.studies_of(view(state, studies.CONTRACT), org, LISTED_MAX)
+        ),
+        "query": sum(
+            needs_person(study_of(state, query), query, org)
+            for query in training.open_queries(view(state, training.CONTRACT))
         ),
         "request": sum(
             request["state"] == "waiting" and request["data"].startswith(f"{org}/")

@@ -33,7 +33,7 @@ CLOCK_MARGIN_MS: Final = 5_000
 """Before the block time reaches a query's deadline, its analyst's `end-query` would count as a cancellation."""
 LOAD_S_MAX: Final = 3_600.0
 DATA_UNUSABLE: Final = (
-    "Its data has changed since it approved the {}, is unreadable, or has a privacy budget. "
+    "The data that it approved has changed, is unreadable, or has a privacy budget. "
     "Its operator sees the cause with: lepton study show"
 )
 
@@ -105,7 +105,7 @@ class QueryAgent(Capability):
             await (self._data.verify_job(study, asked) if isinstance(asked, Validate) else self._data.verify(study))
         except (AnalyticsError, OSError) as error:
             log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))
-            return DATA_UNUSABLE.format("training job" if isinstance(asked, Validate) else "study")
+            return DATA_UNUSABLE
         return None
 
     async def approval(self, query: JobView) -> tuple[str, bytes]:
