@@ -121,9 +121,11 @@ def _forest(result: Result, terms: list[dict[str, Any]], references: dict[str, s
         if value is None or source["term"] == _INTERCEPT:
             continue
         if (level := pending.pop(source["term"], None)) is not None and source["term"] + level not in names:
-            estimates.append(Estimate(source["term"] + level, float(bool(style.ratio)), None, None))
+            estimates.append(Estimate(f"{source['term']}: {level}", float(bool(style.ratio)), None, None))
         if low is not None and high is not None:
-            estimates.append(Estimate(term["name"], value, low, high))
+            own_level = term["name"].removeprefix(source["term"]) if source["term"] in references else ""
+            label = f"{source['term']}: {own_level}" if own_level else term["name"]
+            estimates.append(Estimate(label, value, low, high))
     return Forest(style.ratio or "Estimate", bool(style.ratio), tuple(estimates)) if estimates else None
 
 
