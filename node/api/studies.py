@@ -169,7 +169,10 @@ class Studies:
         ) as (review, submit):
             if review["problems"]:
                 raise DaemonRefused("\n".join(review["problems"]))
-            published = (("rows", f"{review['rows']:,}"), ("incomplete", ", ".join(review["incomplete"]) or "none"))
+            published = (
+                ("rows", f"{review['rows']:,}"),
+                ("incomplete columns", ", ".join(review["incomplete"]) or "none"),
+            )
             words = f"Approve study {short(details['id'])} and answer its queries with your data?"
             notes = (*review["notes"], *disclosures(details))
             self._session.confirm(Question(published, "your approval", words=words, notes=notes))

@@ -28,6 +28,8 @@ ACTIONS = frozenset(
     (
         *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
         *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
+        *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw"),
+        *("stats.approve", "stats.refuse", "stats.cancel"),
         *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
@@ -44,7 +46,7 @@ ACTIONS = frozenset(
 )
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion"}
+) | {"org", "card", "motion", "study", "query"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20
@@ -86,7 +88,7 @@ class Actions:
 
         try:
             action, arguments = request.path_params["action"], self._arguments(fields)
-            if action == "jobs.approve" and "data" in arguments:
+            if action in ("jobs.approve", "studies.approve") and "data" in arguments:
                 await asyncio.to_thread(self._require_offered, arguments["data"])
             async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
                 outcome = await _call(member, action, arguments)

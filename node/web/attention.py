@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.api.shapes import Agreement, JobSummary, Membership, Request, Status
+from node.api.shapes import Agreement, JobSummary, Membership, QuerySummary, Request, Status, StudySummary
+from node.api.study_text import query_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,14 +38,31 @@ def needs(
     requests: Sequence[Request],
     agreements: Sequence[Agreement],
     applicants: Sequence[dict[str, str]],
+    studies: Sequence[StudySummary] = (),
+    queries: Sequence[QuerySummary] = (),
 ) -> list[Need]:
-    """The items that need attention, daemon errors first. The arguments are operator API responses."""
+    """The items that need attention, daemon errors first. The arguments are operator API responses.
+
+    `studies` and `queries` are those that wait for this member.
+    """
     org = status["org"]
     items = warnings(status, with_details=True)
     items += [
         Need("{by} proposed a training job: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
         for job in jobs
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
+    ]
+    items += [
+        Need("{by} proposed a study: {study}", {"by": one["proposer"], "study": one["name"]}, f"/studies/{one['id']}")
+        for one in studies
+    ]
+    items += [
+        Need(
+            "{by} asks you to approve a query: {query}",
+            {"by": query["analyst"], "query": query_text(query["query"])},
+            f"/queries/{query['id']}",
+        )
+        for query in queries
     ]
     items += [
         Need(

@@ -7,12 +7,21 @@ from contextlib import suppress
 from pathlib import Path
 
 from starlette.background import BackgroundTask
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import FileResponse, RedirectResponse, Response
 
+from node.analytics.reports.output import Format, render
 from node.api import InvalidArgument, Member
 from node.base.errors import ExplainedError
 from node.web.history import run_audit
+
+RESULT_TYPES: dict[Format, str] = {
+    "html": "text/html",
+    "csv": "text/csv",
+    "svg": "image/svg+xml",
+    "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+}
 
 
 async def model(request: Request) -> Response:
@@ -30,6 +39,22 @@ async def model_card(request: Request) -> Response:
     async with request.app.state.exports:
         page = await member.model_cards.create(job)
     return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
+
+
+async def query_result(request: Request) -> Response:
+    """A query's result: `/queries/ID/result.FORMAT`. The HTML page is verifiable."""
+    member: Member = request.app.state.member
+    kind = request.path_params["format"]
+    if kind not in RESULT_TYPES:
+        raise HTTPException(404)
+    query = await member.stats.get(request.path_params["query"])
+    # Otherwise the request would wait for the query.
+    if query["state"] in ("waiting", "running"):
+        raise InvalidArgument("This query has not finished.")
+    async with request.app.state.exports:
+        result = await member.stats.result(query["id"])
+        content = await asyncio.to_thread(lambda: result.html() if kind == "html" else render(result.report, kind))
+    return Response(content, media_type=RESULT_TYPES[kind], headers=_attachment(f"result-{query['id'][:8]}.{kind}"))
 
 
 async def job_log(request: Request) -> Response:
@@ -68,13 +93,14 @@ async def search(request: Request) -> Response:
     if text.isdecimal() and len(text) < 20:
         return RedirectResponse(f"/history/blocks/{int(text)}", 303)
     lookups = (member.jobs.get, "/jobs/"), (member.agreements.get, "/agreements/"), (member.requests.get, "/requests/")
-    for get, page in lookups if text else ():
+    for get, page in (*lookups, (member.studies.get, "/studies/"), (member.stats.get, "/queries/")) if text else ():
         with suppress(ExplainedError):
             return RedirectResponse(page + (await get(text))["id"], 303)
     if len(text) == 64:
         return RedirectResponse(f"/history/transactions/{text}", 303)
     raise InvalidArgument(
-        "No match. Enter a block height, a full transaction ID, or the start of a job, request or agreement ID."
+        "No match. Enter a block height, a full transaction ID, or the start of a job, study, query, request or "
+        "agreement ID."
     )
 
 

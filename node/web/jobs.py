@@ -11,7 +11,6 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member
 from node.api.job_files import format_bytes
 from node.api.shapes import Job, ModelVersion
-from node.app.folder.data_links import data_files, data_folders
 from node.app.jobs.protections import TOPICS, describe
 from node.base.errors import ExplainedError
 from node.learning.spec.job import JobSpec
@@ -19,6 +18,7 @@ from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.operator import DaemonRefused
 from node.programs.bundle import files_in, require_reviewable
 from node.web import charts, recipes
+from node.web.approvals import offered_paths, usable_data_sets
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
@@ -30,7 +30,6 @@ LOCAL_COLUMNS_MAX = 3
 """How many of a program's other metrics the table of models shows. The chart offers all of them."""
 LOG_LINES_MAX = 50
 """How much of the end of its log a job's page shows."""
-DATA_CHOICES_MAX = 500
 
 
 async def job_list(member: Member, request: Request) -> PageData:
@@ -160,25 +159,18 @@ async def _approval(member: Member, folder: Path, job: Job, org: str) -> dict[st
     """What this member needs to decide on a proposed job; None if it has nothing to decide."""
     if job["state"] != "proposed" or org not in job["participants"]:
         return None
-    usable = [entry["data"] for entry in await member.data.list() if entry["owner"] == org or entry["here"]]
+    usable = await usable_data_sets(member, org)
     is_asked = org not in job["approved"]
     spec = JobSpec.from_json(job["recipe"])
     program = spec.program
     return {
         "is_asked": is_asked,
         "usable": usable,
-        "paths": await asyncio.to_thread(_data_choices, folder, spec) if is_asked else [],
+        "paths": await asyncio.to_thread(offered_paths, folder, with_folders=spec.loads_data) if is_asked else [],
         "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),
     }
-
-
-def _data_choices(folder: Path, spec: JobSpec) -> list[str]:
-    """The entries of `data/` that the job could train on. Only a program can read a folder."""
-    paths = (*(data_folders(folder) if spec.loads_data else ()), *data_files(folder))
-    # A form cannot send other names back unchanged.
-    return [path for path in paths if path.isprintable()][:DATA_CHOICES_MAX]
 
 
 async def _charges(member: Member, job: str, data_sets: list[str]) -> list[tuple[str, str]]:

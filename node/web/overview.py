@@ -25,7 +25,8 @@ async def now(member: Member, request: Request) -> PageData:
     if is_read_only(request):
         attention = warnings(status, with_details=False)
     else:
-        attention = needs(status, jobs, network, requests, agreements, await applicants(member, network))
+        joining, (studies, queries) = await applicants(member, network), await member.studies.waiting()
+        attention = needs(status, jobs, network, requests, agreements, joining, studies, queries)
     return PageData(
         "now.html",
         status["org"],

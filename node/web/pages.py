@@ -22,6 +22,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 
 from node.api import Member
 from node.api.audit_wording import display_text
+from node.api.study_text import query_text
 from node.app.common.timestamps import iso
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.base.errors import ExplainedError
@@ -88,6 +89,7 @@ class Pages:
             utc=_utc,
             audit_wording=display_text,
             metric=format_metric,
+            query_text=query_text,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )
         self.exception_handlers = {

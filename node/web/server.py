@@ -18,7 +18,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.folder.web_users import WebUsers
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
-from node.web import data, files, history, jobs, members, overview, resources
+from node.web import data, files, history, jobs, members, overview, resources, studies
 from node.web.actions import Actions
 from node.web.guard import Guard
 from node.web.pages import Pages
@@ -47,6 +47,7 @@ def application(member: Member, org: str, folder: Path, login: Login, uploads: U
         routes=[
             Route("/jobs/{job}/models/{training_round:number}", files.model),
             Route("/jobs/{job}/log.txt", files.job_log),
+            Route("/queries/{query}/result.{format}", files.query_result),
             Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"]),
             Route("/uploads/{name}", uploads.upload, methods=["POST"]),
             *_read_only_routes(pages),
@@ -72,6 +73,9 @@ def _read_only_routes(pages: Pages) -> list[Route]:
         Route("/jobs/{job}", pages.endpoint(jobs.job_detail)),
         Route("/jobs/{job}/program", pages.endpoint(jobs.program_source)),
         Route("/jobs/{job}/card.html", files.model_card),
+        Route("/studies", pages.endpoint(studies.study_list)),
+        Route("/studies/{study}", pages.endpoint(studies.study_detail)),
+        Route("/queries/{query}", pages.endpoint(studies.query_detail)),
         Route("/data", pages.endpoint(data.data)),
         Route("/requests/{request}", pages.endpoint(data.request)),
         Route("/agreements/{agreement}", pages.endpoint(data.agreement)),

@@ -21,7 +21,7 @@ from node.web import actions, guard, pages, server
 from tests.members.test_web import Browser, served
 from tests.tools.proposals import encoded_proposal
 
-PAGES = ("/", "/jobs", "/data", "/resources", "/members", "/history", "/history/audit", "/history/blocks/1")
+PAGES = ("/", "/jobs", "/studies", "/data", "/resources", "/members", "/history", "/history/audit", "/history/blocks/1")
 
 
 async def signed_in(member, login, name, *, read_only=True):

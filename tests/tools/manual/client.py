@@ -9,7 +9,7 @@ from importlib import import_module
 
 import lepton
 import node.api
-from node.api import Member, model_cards, practice, shapes
+from node.api import Member, model_cards, practice, result_pages, shapes
 from tests.tools.manual.docstrings import anchor, attributes, code, definition, markdown, table
 
 LINE_MAX = 100
@@ -42,7 +42,11 @@ def page() -> Iterator[str]:
     yield from _class(practice.Practice, "practice.Practice", "##")
     yield from _class(node.api.OperatorClient, "OperatorClient", "##")
     yield "## Functions"
-    for function, name in ((model_cards.verify_card, "model_cards.verify_card"), (node.api.whose, "whose")):
+    for function, name in (
+        (model_cards.verify_card, "model_cards.verify_card"),
+        (result_pages.verify_result, "result_pages.verify_result"),
+        (node.api.whose, "whose"),
+    ):
         yield from _function(definition(function), name, "###")
     values = _values()
     for title, is_error in (("Errors", True), ("Results", False)):

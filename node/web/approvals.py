@@ -1,0 +1,20 @@
+"""The data that an operator can choose from, to approve a job or a study."""
+
+from pathlib import Path
+
+from node.api import Member
+from node.app.folder.data_links import data_files, data_folders
+
+DATA_CHOICES_MAX = 500
+
+
+async def usable_data_sets(member: Member, org: str) -> list[str]:
+    """The data sets that this member owns or has fetched."""
+    return [entry["data"] for entry in await member.data.list() if entry["owner"] == org or entry["here"]]
+
+
+def offered_paths(folder: Path, *, with_folders: bool = False) -> list[str]:
+    """The entries of `data/` in the member's folder. Only a job's program can read a folder."""
+    paths = (*(data_folders(folder) if with_folders else ()), *data_files(folder))
+    # A form cannot send other names back unchanged.
+    return [path for path in paths if path.isprintable()][:DATA_CHOICES_MAX]

@@ -1,0 +1,100 @@
+"""Statistics pages: the studies, a study's plan and queries, and a query's result."""
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from markupsafe import Markup
+from starlette.requests import Request
+
+from node.analytics.reports.numbers import plain
+from node.analytics.reports.render.page import body
+from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
+from node.api import Member
+from node.api.shapes import Study
+from node.api.study_text import changes, term_changes
+from node.base.errors import ExplainedError
+from node.web.approvals import offered_paths, usable_data_sets
+from node.web.i18n import Translations, language_of
+from node.web.pages import PageData
+from node.web.sessions import is_read_only
+
+GRID_POINTS_SHOWN = 8
+
+
+async def study_list(member: Member, request: Request) -> PageData:
+    """The page `/studies`."""
+    return PageData("studies.html", "Studies", {"studies": await member.studies.list()})
+
+
+async def study_detail(member: Member, request: Request) -> PageData:
+    """The page `/studies/ID`."""
+    study, org = await member.studies.get(request.path_params["study"]), (await member.status())["org"]
+    translate, is_operator = Translations(language_of(request)), not is_read_only(request)
+    plan = None if study["plan"] is None else parse_plan(study["plan"])
+    columns = {} if plan is None else plan.columns
+    return PageData(
+        "study.html",
+        study["name"],
+        {
+            "study": study,
+            "org": org,
+            "plan": plan,
+            "changes": await _changes(member, study),
+            "columns": [(name, column, "; ".join(_describe(column, translate))) for name, column in columns.items()],
+            "approval": await _approval(member, request.app.state.folder, study, org) if is_operator else None,
+            # Notes may quote the member's data.
+            "notes": study["notes"] if is_operator else [],
+        },
+    )
+
+
+async def query_detail(member: Member, request: Request) -> PageData:
+    """The page `/queries/ID`. A result is not on the ledger, so read-only users don't see it."""
+    query, org = await member.stats.get(request.path_params["query"]), (await member.status())["org"]
+    is_final = query["state"] in ("done", "withheld")
+    facts = {"query": query, "org": org, "study": await member.studies.get(query["study"]), "report": None, "error": ""}
+    if is_final and org in query["participants"] and not is_read_only(request):
+        try:
+            report = (await member.stats.result(query["id"])).report
+        except ExplainedError as error:
+            facts["error"] = str(error)
+        else:
+            facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
+    return PageData("query.html", "Query", facts, is_live=facts["report"] is None)
+
+
+async def _changes(member: Member, study: Study) -> list[tuple[str, str]]:
+    """What an amendment changes."""
+    if study["amends"] is None:
+        return []
+    earlier = await member.studies.get(study["amends"])
+    if earlier["plan"] is None or study["plan"] is None:
+        return []
+    return [*term_changes(earlier, study), *changes(parse_plan(earlier["plan"]), parse_plan(study["plan"]))]
+
+
+async def _approval(member: Member, folder: Path, study: Study, org: str) -> dict[str, Any] | None:
+    """What this member can approve a study with; None if it has nothing to decide."""
+    if study["state"] != "proposed" or org not in study["awaited"]:
+        return None
+    return {"usable": await usable_data_sets(member, org), "paths": await asyncio.to_thread(offered_paths, folder)}
+
+
+def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
+    if isinstance(column, CategoricalColumn):
+        yield ", ".join(column.levels)
+    else:
+        if column.resolution is not None:
+            yield translate("resolution {step}", step=plain(column.resolution))
+        if column.cuts:
+            yield translate("cut points {values}", values=", ".join(map(plain, column.cuts)))
+        if grid := column.time_grid:
+            points = [*map(plain, grid)]
+            points = points if len(grid) <= GRID_POINTS_SHOWN else [*points[:3], "…", points[-1]]
+            yield translate("time grid {values}", values=", ".join(points))
+        if column.exposure:
+            yield translate("exposure")
+    if column.missing:
+        yield translate("missing codes {values}", values=", ".join(column.missing))

@@ -1,0 +1,103 @@
+"""Studies on the dashboard: approval, queries that wait for a person, results, and what read-only users get."""
+
+import asyncio
+import html
+import json
+import re
+
+from typer.testing import CliRunner
+
+from node.analytics.spec.descriptive import Histogram
+from node.cli.main import lepton
+from node.edge.storage import write_genesis_draft
+from tests.members.test_web import EVIL, dashboard
+from tests.members.test_web_access import signed_in
+from tests.tools.study_cluster import PLAN, study_cluster
+
+
+def write_genesis(cluster):
+    """In-process members have no genesis file, which proofs need."""
+    body = cluster.genesis.body
+    signatures = {
+        card.body.org: signature for card, signature in zip(body.cards, cluster.genesis.signatures, strict=True)
+    }
+    write_genesis_draft(cluster["m1"].folder.genesis, body, signatures)
+
+
+async def confirmed(browser, action, fields):
+    """Submit a form and confirm it. Returns the prompt."""
+    status, _, prompt = await browser.open(f"/do/{action}", fields)
+    assert status == 200, prompt
+    seen = re.search(r'name="_seen" value="(\w+)"', prompt)[1]
+    status, _, outcome = await browser.open(f"/do/{action}", {**fields, "_seen": seen})
+    assert status in (200, 303), outcome
+    return html.unescape(prompt)
+
+
+async def test_a_study_is_approved_queried_downloaded_and_verified(tmp_path):
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, owner):
+        write_genesis(net.cluster)
+        reader = await signed_in(m1, login, "alice")
+        columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M", EVIL)}}
+        study = (await net.propose({"columns": columns}, name=EVIL, kinds=("count",))).hex()
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        (m1.folder.root / "rows.csv").rename(m1.folder.root / "data" / "rows.csv")
+
+        page = (await owner.open(f"/studies/{study}"))[2]
+        assert f'href="/studies/{study}"' in (await owner.open("/"))[2]
+        assert EVIL not in page
+        assert all(part in page for part in (f"F, M, {html.escape(EVIL)}", "age &gt;= 50", 'value="data/rows.csv"'))
+        assert "<form" not in (await reader.open(f"/studies/{study}"))[2]
+        status, _, refusal = await owner.open("/do/studies.approve", {"study": study, "data": "node.toml"})
+        assert (status, "Choose a file or folder that is in data/" in refusal) == (422, True)
+
+        fields = {"study": study, "data": "data/rows.csv", "drop_incomplete[]": "score"}
+        assert "not differential privacy" in await confirmed(owner, "studies.approve", fields)
+        await net.cluster.until_height(m1.height)
+        query = await net.ask(Histogram(column="age"))
+        link = f"/queries/{query.hex()}"
+        assert f'href="{link}"' in (await owner.open("/"))[2]
+        assert "has not finished" in (await owner.open(f"{link}/result.csv"))[2]
+        assert "histogram age" in await confirmed(owner, "stats.approve", {"query": query.hex()})
+        await net.ended(query)
+
+        result = (await owner.open(link))[2]
+        assert "<dt>Rows used</dt><dd>59</dd>" in result
+        assert "<svg" in result
+        assert f'href="{link}"' in (await reader.open(f"/studies/{study}"))[2]
+        assert "Rows used" not in (await reader.open(link))[2]
+        assert (await reader.open(f"{link}/result.csv"))[0] == 403
+        assert (await owner.open(f"{link}/result.png"))[0] == 404
+        assert (await owner.open(f"/history/search?q={query.hex()[:12]}"))[1]["Location"] == link
+        for kind in ("csv", "svg", "html"):
+            _, headers, file = await owner.open(f"{link}/result.{kind}")
+            assert headers["Content-Disposition"].startswith("attachment")
+            assert "Rows excluded" in file
+        genesis = m1.folder.genesis.read_bytes()
+
+    (tmp_path / "result.html").write_text(file)
+    (tmp_path / "genesis.json").write_bytes(genesis)
+    command = ["verify", str(tmp_path / "result.html"), "--genesis", str(tmp_path / "genesis.json")]
+    verified = json.loads((await asyncio.to_thread(CliRunner().invoke, lepton, [*command, "--json"])).stdout)
+    assert (verified["kind"], verified["query"], verified["result"]["rows"]) == ("result", query.hex(), 59)
+    assert "The result is valid" in (await asyncio.to_thread(CliRunner().invoke, lepton, command)).stdout
+
+
+async def test_studies_and_queries_are_refused_and_withdrawn():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (_, _, owner):
+        refused, active = (await net.propose()).hex(), (await net.start(kinds=())).hex()
+        query = (await net.ask()).hex()
+
+        for action, fields, page in (
+            ("studies.refuse", {"study": refused}, f"/studies/{refused}"),
+            ("stats.refuse", {"query": query}, f"/queries/{query}"),
+            ("studies.withdraw", {"study": active}, f"/studies/{active}"),
+        ):
+            assert f'action="/do/{action}"' in (await owner.open(page))[2]
+            assert (await owner.open(f"/do/{action}", fields | {"why": EVIL}))[0] == 303
+            after = (await owner.open(page))[2]
+            assert html.escape(EVIL) in after
+            assert "<form" not in after
+
+        assert "Needs your attention" not in (await owner.open("/"))[2]
+        assert "研究" in (await owner.open("/studies", **{"Accept-Language": "zh"}))[2]
