@@ -45,7 +45,7 @@ def model_report(
     converged, diverging = bool(result["converged"]), list(map(str, result["diverging"]))
     if not converged:
         warnings = [
-            f"The fit did not converge, so there are no estimates: {', '.join(diverging)} would be infinite. "
+            f"The fit did not converge, so there are no estimates. These tend to infinity: {', '.join(diverging)}. "
             f"{style.divergence} Remove the term, or use a column with fewer levels."
         ]
     elif aliased := [term["name"] for term in terms if term["estimate"] is None]:

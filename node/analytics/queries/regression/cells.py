@@ -30,6 +30,8 @@ class Cells:
     """Only rows count in which none of these is 0."""
     is_centred: bool = False
     """Whether a value that most of a site's rows share counts as 0, since the intercept absorbs it."""
+    common: int = 0
+    """Instead of 0, leave out this many of a site's most frequent values."""
     are_events: bool = False
     """Whether only the events of a Cox model count."""
     is_joint: bool = False
@@ -46,7 +48,11 @@ class Cells:
         chosen = events if self.are_events and events is not None else np.ones(frame.rows, np.bool_)
         for variable in self.numbers:
             values = base_values(analysis, variable, frame)
-            chosen = chosen & (values != (_usual(values) if self.is_centred else 0))
+            if self.common:
+                distinct, rows = np.unique(values, return_counts=True)
+                chosen = chosen & ~np.isin(values, distinct[np.argsort(rows, kind="stable")[-self.common :]])
+            else:
+                chosen = chosen & (values != (_usual(values) if self.is_centred else 0))
         if not self.factors:
             return np.array([np.count_nonzero(chosen)])
         return np.bincount(cell_codes(analysis, frame, self.factors)[chosen], minlength=self.size(analysis))
@@ -95,6 +101,10 @@ def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
         if analysis.is_numeric(name):
             problem = f"{name} is constant except in FEW rows. Remove it from the model."
             yield Cells((), (variable,), is_centred=True, problem=problem)
+            # With the intercept, m functions of a column combine into one that vanishes at any m of its values.
+            if (functions := sum(each.column == name for each in query.variables)) > 1:
+                problem = f"{name} has FEW rows outside its {functions} most frequent values. Use fewer powers of it."
+                yield Cells((), (Variable(column=name),), common=functions, problem=problem)
         else:
             yield Cells((name,), problem=f"A level of {name} has FEW rows. Remove it from the model, or {_MERGE}.")
     for term in query.terms:

@@ -91,8 +91,8 @@ class ModelProcedure(Procedure):
         if rule in (Rule.CELL_SIZE, Rule.PARAMETERS) and SITE in self._model.columns:
             return (
                 f"With `site` in the model, every site needs {self.analysis.k} rows, or none, in each outcome class "
-                "and each level of a factor, and three rows per parameter. Remove site, or the factors with rare "
-                "levels, or use a larger cohort."
+                "and each level of a factor, and three rows per parameter. Remove site or the factors with rare "
+                "levels, or use a cohort without those levels."
             )
         return ""
 
@@ -200,5 +200,5 @@ class ModelProcedure(Procedure):
         zeros = " If zeros are real, use sqrt() instead of log()." if any(" log(" in f" {n}" for n in needs) else ""
         return (
             f"The model is undefined for some rows: {'; '.join(needs)}. No row is dropped silently.{zeros} To leave "
-            "those rows out, add a `missing` code or a cohort with this condition, with `lepton study amend`."
+            "those rows out, use `lepton study amend` with --missing COLUMN=CODE, or with --where CONDITION."
         )

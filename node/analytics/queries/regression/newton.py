@@ -6,6 +6,7 @@ that basis, so an ill-conditioned design loses no more digits than in a QR decom
 
 import math
 from abc import ABC, abstractmethod
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -26,10 +27,11 @@ from node.analytics.queries.regression.algebra import (
 )
 from node.analytics.queries.regression.design import Design
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Size, Steps, Sum, reals
+from node.analytics.sums.procedure import Size, Steps, Sum, Totals, reals
 
 BASIS_ROUNDS_MAX: Final = 4
-ITERATIONS_MAX: Final = 25
+ITERATIONS_MAX: Final = 30
+"""Including the rounds whose step is rejected."""
 EFFECTIVE_ROWS_MIN: Final = 3
 LEVERAGE_MAX: Final = 0.9
 _HALVINGS_MAX: Final = 5
@@ -40,6 +42,8 @@ _NEARLY_CONVERGED: Final = 1e-3
 _STALLED: Final = 1e-4
 _LOSS_SLACK: Final = 1e-8
 _NULL_CONSTANTS: Final = 2
+_SUM_MAX: Final = 1e40
+_NAMED_MAX: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,43 +137,84 @@ def has_enough_rows(effective_rows: float) -> bool:
 def fit(objective: Objective, *, is_protected: bool) -> Steps[Fit]:
     """Raises `Blocked` if a few rows would dominate a site's sums, or determine a coefficient."""
     start = yield from _find_basis(objective)
-    basis, point, step = start.basis, start.point, start.step
-    loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
-    decrements, refusals = [dot(step, step)], 0
-    for iteration in range(1, ITERATIONS_MAX + 1):
-        with_meat = objective.is_robust and (objective.is_linear or decrements[-1] < _NEARLY_CONVERGED)
-        trial = _Trial(objective, start, point, step, with_meat=with_meat, is_protected=is_protected)
-        totals = yield trial.sum()
-        halvings = max(np.flatnonzero(totals.flags[:_HALVINGS_MAX]).tolist(), default=-1) + 1
-        _require_no_lever(objective.design, start, totals.flags[_HALVINGS_MAX:])
-        sums = _unpack(totals.reals, len(point))
-        refusals += halvings > 0
-        if refusals == _REFUSALS_MAX or (halvings >= _REFUSALS_MAX and iteration > 2):
-            is_separated = objective.can_separate and loss < min(start.loss / 2, 10 * decrements[-1])
-            if is_protected and not is_separated:
-                raise _concentrated(objective.design, start, step)
+    search = _Search(objective, start, is_protected=is_protected)
+    for iteration in range(2, ITERATIONS_MAX + 1):
+        trial = search.trial()
+        found = search.update((yield trial.sum()), with_meat=trial.with_meat)
+        if found is not None:
+            return Fit(start.kept, start.loss, start.constant, iteration, *found)
+        if search.is_diverging:
             break
-        if halvings or sums.loss > loss + _LOSS_SLACK * (abs(loss) + 1):
-            step = step / (1 << max(halvings, 1))
-            continue
-        root = orthonormalize(sums.information, np.eye(len(point)), np.ones(len(point)))
-        if not (root.is_resolved and root.kept.all()):
-            break
+    diverging = _fastest(objective.design, start, search.step)
+    return Fit(start.kept, start.loss, start.constant, iteration, diverging=diverging)
+
+
+class _Search:
+    """The last accepted point, and the step to try from it."""
+
+    def __init__(self, objective: Objective, start: _Start, *, is_protected: bool) -> None:
+        self._objective, self._start, self._is_protected = objective, start, is_protected
+        self._point, self.step = start.point, start.step
+        self._loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
+        self._decrements = [dot(start.step, start.step)]
+        """At each accepted point, the loss that Newton's step is expected to remove."""
+        self._share = 1.0
+        """The part of Newton's step that is left after halving."""
+        self._refusals = 0
+        self.is_diverging = False
+
+    def trial(self) -> "_Trial":
+        objective = self._objective
+        with_meat = objective.is_robust and (objective.is_linear or self._decrements[-1] < _NEARLY_CONVERGED)
+        return _Trial(objective, self._start, self._point, self.step, with_meat, self._is_protected)
+
+    def update(self, totals: Totals, *, with_meat: bool) -> tuple[float, Array, Array] | None:
+        """Accept or shorten the step. At the minimum, returns the loss, the coefficients and their variances."""
+        _require_no_lever(self._objective.design, self._start, totals.flags[_HALVINGS_MAX:])
+        if halvings := int(totals.flags[:_HALVINGS_MAX].sum()):
+            self._refuse(halvings)
+            return None
+        size, decrements = len(self._point), self._decrements
+        sums = _unpack(totals.reals, size)
+        if sums.loss > self._loss + _LOSS_SLACK * (abs(self._loss) + 1):
+            # The minimum of the parabola through both losses, with the slope at the first.
+            gain = self._share * decrements[-1]
+            self._shorten(max(gain / (sums.loss - self._loss + 2 * gain), 0.1))
+            return None
+        root = orthonormalize(sums.information, np.eye(size), np.ones(size))
         whitened = apply(root.transform.T, sums.score)
-        point, step, loss = point + step, apply(root.transform, whitened), sums.loss
-        decrements.append(dot(whitened, whitened))
-        if objective.is_linear:
+        decrement = dot(whitened, whitened)
+        # A small group can overshoot into a flat region while the total loss falls. The next step would be huge.
+        if not (root.is_resolved and root.kept.all()) or (self._loss < math.inf and decrement > 2 * decrements[-1] + 1):
+            self._shorten(0.5)
+            return None
+        self._point, self.step = self._point + self.step, apply(root.transform, whitened)
+        self._loss, self._share = sums.loss, 1.0
+        decrements.append(decrement)
+        if self._objective.is_linear:
             # The first step is exact but for rounding, which matters only to the residuals in the meat.
-            is_done = not with_meat or iteration > 1 or decrements[-1] < _CONVERGED * _NEARLY_CONVERGED * loss
+            is_done = not with_meat or len(decrements) > 2 or decrement < _CONVERGED * _NEARLY_CONVERGED * sums.loss
         else:
-            is_done = decrements[-1] < _CONVERGED and with_meat == objective.is_robust
-        if is_done:
-            variances = _variances(basis, root.transform, sums.meat if with_meat else None)
-            estimates, loss = apply(basis, point + step), max(loss - decrements[-1], 0.0)
-            return Fit(start.kept, start.loss, start.constant, iteration + 1, loss, estimates, variances)
-        if _is_stalled(decrements):
-            break
-    return Fit(start.kept, start.loss, start.constant, iteration + 1, diverging=_fastest(objective.design, start, step))
+            is_done = decrement < _CONVERGED and with_meat == self._objective.is_robust
+            self.is_diverging = _is_stalled(decrements)
+        if not is_done:
+            return None
+        basis = self._start.basis
+        variances = _variances(basis, root.transform, sums.meat if with_meat else None)
+        return max(sums.loss - decrement, 0.0), apply(basis, self._point + self.step), variances
+
+    def _refuse(self, halvings: int) -> None:
+        self._refusals += 1
+        self._shorten(1 / (1 << halvings))
+        # Stop before a site finds no step at all, and leaves: then nobody could name the term.
+        if self._refusals == _REFUSALS_MAX or (halvings >= _REFUSALS_MAX and len(self._decrements) > 2):
+            is_vanishing = self._loss < min(self._start.loss / 2, 10 * self._decrements[-1])
+            if self._is_protected and not (self._objective.can_separate and is_vanishing):
+                raise _concentrated(self._objective.design, self._start, self.step)
+            self.is_diverging = True
+
+    def _shorten(self, share: float) -> None:
+        self.step, self._share = self.step * share, self._share * share
 
 
 def _find_basis(objective: Objective) -> Steps[_Start]:
@@ -202,6 +247,7 @@ def _sum_at_null(objective: Objective, basis: Array) -> Steps[NullSums]:
     return NullSums(float(loss), float(constant), score, predictor, from_triangle(information, size))
 
 
+@dataclass(slots=True)
 class _Trial:
     """One round at `point + step`.
 
@@ -210,15 +256,16 @@ class _Trial:
     total. Sending zeros instead would expose the other sites' sums.
     """
 
-    def __init__(
-        self, objective: Objective, start: _Start, point: Array, step: Array, *, with_meat: bool, is_protected: bool
-    ) -> None:
-        self._objective, self._start, self._point, self._step = objective, start, point, step
-        self._with_meat, self._is_protected = with_meat, is_protected
-        self._last: tuple[Frame, Array, NDArray[np.bool_]] | None = None
+    objective: Objective
+    start: _Start
+    point: Array
+    step: Array
+    with_meat: bool
+    is_protected: bool
+    _last: tuple[Frame, Array, NDArray[np.bool_]] | None = None
 
     def sum(self) -> Sum:
-        size = sum_sizes(len(self._point), is_robust=self._with_meat)[1]
+        size = sum_sizes(len(self.point), is_robust=self.with_meat)[1]
         return Sum(size, lambda frame: ((), self._evaluate(frame)[1]), lambda frame: self._evaluate(frame)[2])
 
     def _evaluate(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
@@ -227,17 +274,17 @@ class _Trial:
         return self._last
 
     def _search(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
-        flags = np.zeros(_HALVINGS_MAX + len(self._point), np.bool_)
+        flags = np.zeros(_HALVINGS_MAX + len(self.point), np.bool_)
         for halvings in range(_HALVINGS_MAX + 1):
-            point = self._point + self._step / (1 << halvings)
-            sums = self._objective.at_point(frame, self._start.basis, point, with_meat=self._with_meat)
-            meat = to_triangle(sums.meat) if self._with_meat else ()
+            point = self.point + self.step / (1 << halvings)
+            sums = self.objective.at_point(frame, self.start.basis, point, with_meat=self.with_meat)
+            meat = to_triangle(sums.meat) if self.with_meat else ()
             values = np.concatenate([[sums.loss], sums.score, to_triangle(sums.information), meat])
-            if np.abs(values).max() < 1e40 and (has_enough_rows(sums.effective_rows) or not self._is_protected):
+            if np.abs(values).max() < _SUM_MAX and (has_enough_rows(sums.effective_rows) or not self.is_protected):
                 flags[:halvings] = True
-                flags[_HALVINGS_MAX:][sums.levers] = self._is_protected
+                flags[_HALVINGS_MAX:][sums.levers] = self.is_protected
                 return frame, values, flags
-        raise _concentrated(self._objective.design, self._start, self._step)
+        raise _concentrated(self.objective.design, self.start, self.step)
 
 
 def _unpack(totals: Array, size: int) -> PointSums:
@@ -262,9 +309,11 @@ def _is_stalled(decrements: list[float]) -> bool:
 
 
 def _fastest(design: Design, start: _Start, step: Array) -> tuple[str, ...]:
-    """The columns through which a step changes the linear predictor most."""
+    """The columns through which a step changes the linear predictor most, or their term if they are many."""
     changes = np.abs(apply(start.basis, step)) * start.spreads
-    return tuple(column.name for column, each in zip(design.columns, changes, strict=True) if each >= changes.max() / 4)
+    columns = [column for column, each in zip(design.columns, changes, strict=True) if each >= changes.max() / 8]
+    terms = Counter(column.term for column in columns)
+    return tuple(dict.fromkeys(each.term if terms[each.term] > _NAMED_MAX else each.name for each in columns))
 
 
 def _concentrated(design: Design, start: _Start, step: Array) -> Blocked:

@@ -1,6 +1,6 @@
 """Turns a formula and its options into a query."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import cast, get_args
 
 from node.analytics.errors import AnalyticsError
@@ -78,14 +78,6 @@ def cox_query(
     )
     check_model(query, plan)
     return query
-
-
-def factor_columns(formula: str, columns: Sequence[str], family: str = "gaussian") -> set[str]:
-    """The columns that a model needs levels for, even if they hold numbers. Raises `AnalyticsError`."""
-    parsed = parse_formula(formula, [*columns, SITE])
-    names = {each.column for term in parsed.terms for each in term if each.transform == "factor"}
-    outcome = [parsed.response.column] if parsed.response and family == "binomial" else parsed.survival[-1:]
-    return {*names, *parsed.strata, *outcome}
 
 
 def _parse(formula: str, plan: Plan) -> Formula:
