@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Mapping
 
-from node.analytics.errors import AnalyticsError
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
 from node.analytics.queries.histogram import HistogramProcedure
@@ -29,11 +28,8 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
 
 def procedure_for(analysis: Analysis) -> Procedure:
     """Validate a query against its plan. Raises `AnalyticsError`."""
-    query = analysis.query
     analysis.check_names()
-    if query.kind not in _PROCEDURES:
-        raise AnalyticsError(f"This version of Lepton has no {query.kind} query.")
-    return _PROCEDURES[query.kind](analysis)
+    return _PROCEDURES[analysis.query.kind](analysis)
 
 
 def computation_for(analysis: Analysis, *, own_cells: bool = False) -> Computation:

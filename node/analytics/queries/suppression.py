@@ -66,7 +66,7 @@ def choose_pattern(cells: Counts, merged_rows: Flags, merged_columns: Flags, tot
     """
     table = add_up(cells, units(merged_rows), units(merged_columns))
     small = is_small(table, k)
-    rows, columns = small.any(axis=1), small.any(axis=0)
+    rows, columns = small.sum(axis=1) > 0, small.sum(axis=0) > 0
     while True:
         more_rows, more_columns = _complement(table.T, columns, rows, k), _complement(table, rows, columns, k)
         if not more_rows.any() and not more_columns.any():

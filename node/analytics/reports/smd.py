@@ -31,7 +31,7 @@ def _mahalanobis(a: NDArray[np.float64], b: NDArray[np.float64]) -> float | None
     covariance = (np.diag(a + b) - np.outer(a, a) - np.outer(b, b)) / 2
     if not covariance.any():
         return _ratio(float(np.abs(a - b).max()), 0)
-    return math.sqrt(max(0.0, (a - b) @ np.linalg.pinv(covariance, _SINGULAR, hermitian=True) @ (a - b)))
+    return math.sqrt(max(0.0, float((a - b) @ np.linalg.pinv(covariance, _SINGULAR, hermitian=True) @ (a - b))))
 
 
 def _ratio(difference: float, spread: float) -> float | None:

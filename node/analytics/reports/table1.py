@@ -132,7 +132,7 @@ def _warnings(result: Result, variables: list[Entry], table: Table, analysis: An
         if groups and missing and all(group["n"] is None for group in groups) and result["by"] != SITE:
             yield (
                 f"{name} is not shown by group, which could reveal the groups of a few rows with or without a "
-                f"value. Their owners can approve the study again with {option('--drop-incomplete', name)}."
+                f"value. To drop them, run `lepton study amend`, and approve with {option('--drop-incomplete', name)}."
             )
     if any(variable.get("smd_min") is not None for variable in variables):
         yield "An SMD with > is a lower bound: it treats the suppressed levels as one."

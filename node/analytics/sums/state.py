@@ -86,7 +86,8 @@ def _encode_totals(totals: Totals) -> bytes:
 
 
 def _decode_transcript(file: bytes) -> Transcript:
-    rounds, at = [], len(_TRANSCRIPT_TAG)
+    rounds: list[Totals] = []
+    at = len(_TRANSCRIPT_TAG)
     while at < len(file):
         sizes, arrays = _SIZES.unpack_from(file, at), []
         at += _SIZES.size

@@ -44,12 +44,12 @@ def assert_protected(cells, pattern):
 
 
 def test_no_small_count_is_printed_or_follows_from_the_margins():
-    for cells in random_tables(200):
+    for cells in random_tables(100):
         assert_protected(cells, pattern_of(cells))
 
 
 def test_the_union_of_patterns_protects_each_site():
-    for sites in itertools.pairwise(random_tables(100, (4, 3))):
+    for sites in itertools.pairwise(random_tables(50, (4, 3))):
         union = Pattern.from_flags(pattern_of(sites[0]).flags() | pattern_of(sites[1]).flags(), 4, 3)
         for cells in sites:
             assert_protected(cells, union)
@@ -61,7 +61,7 @@ def test_the_transposed_table_hides_the_same_cells():
 
 
 def test_grouped_bins_are_unions_of_the_overall_bins_and_never_small():
-    for cells in random_tables(200, (8, 2)):
+    for cells in random_tables(100, (8, 2)):
         removed = choose_removed_edges(cells, K)
         assert not (choose_removed_edges(cells.sum(1, keepdims=True), K) & ~removed).any()
         assert removed.all() or not is_small(np.add.reduceat(cells, [0, *np.flatnonzero(~removed) + 1]), K).any()

@@ -181,6 +181,21 @@ def test_an_exposed_site_never_sums_its_small_group(study):
     assert run.totals[3].reals == pytest.approx([1037, 24, 1013])
 
 
+def test_forged_totals_cannot_unhide_a_group_under_per_site_rules():
+    study = Study(
+        {"g": ["a"] + ["b"] * 20 + ["c"] * 30, "x": [987.0] + [1.0] * 50}, resolution=1.0, per_site_rules=True
+    )
+
+    def cancel_flags(at, total):
+        if at == 1:
+            total[: 16 * 27] -= 1
+
+    run = study.run(X_BY_G, cancel_flags)
+
+    assert run.totals[1].flags[1]
+    assert all(987 not in totals.reals.round() for totals in run.totals)
+
+
 def test_site_is_a_variable_and_a_group():
     study = Study(trial())
 

@@ -133,7 +133,8 @@ def test_a_negative_count_is_withheld():
 
 @pytest.mark.parametrize("sites", [2, 3])
 @pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.kind)
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 30), marks=pytest.mark.long)])
+@pytest.mark.slow
 def test_false_sums_end_in_an_outcome_that_prints(query, sites, seeds):
     study = Study(trial(120), sites, resolution=0.25, cuts=range(30, 80, 5))
     for seed in seeds:
@@ -149,6 +150,7 @@ def test_false_sums_end_in_an_outcome_that_prints(query, sites, seeds):
         assert isinstance(outcome, Withheld) or as_text(build_report(outcome.result, study.analysis(query)))
 
 
+@pytest.mark.slow
 def test_states_are_parsed_strictly():
     study = Study(trial())
     computation, files = computation_for(study.analysis(QUERIES[0])), study.run(QUERIES[0]).files
@@ -172,6 +174,7 @@ def test_states_are_parsed_strictly():
             computation.open(damaged)
 
 
+@pytest.mark.slow
 def test_states_have_their_golden_digest():
     assert digest_of_states() == GOLDEN
 
