@@ -106,7 +106,7 @@ class Stats(Queries):
         # Imported lazily: loads the learning code.
         from node.api.validation import validation_query
 
-        if not isinstance(model, str) or model.endswith(".safetensors"):
+        if isinstance(model, Path) or str(model).endswith(".safetensors"):
             raise InvalidArgument(
                 "a study validates only a model that its members trained together: give the job's id, or add --data "
                 "FILE to validate this model on your own rows"

@@ -1,4 +1,4 @@
-"""The options that `job new` and `spawn` share."""
+"""The options that `job new` shares with other commands."""
 
 from pathlib import Path
 from typing import Annotated
@@ -7,6 +7,12 @@ import typer
 
 from node.cli.common import CommandError
 
+# A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
+READ_AS_HELP = (
+    "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
+)
+ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
 ExtraFiles = Annotated[
     list[Path] | None,
     typer.Option(

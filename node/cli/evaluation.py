@@ -10,8 +10,8 @@ from rich.text import Text
 
 from node.app.common.units import counted
 from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
+from node.cli.draft_options import ReadAs
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
-from node.cli.table import ReadAs
 from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ml.metrics import C_INDEX, format_metric

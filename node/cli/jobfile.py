@@ -16,9 +16,17 @@ from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.app.jobs.draft_program import require_replaceable
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
 from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
-from node.cli.draft_options import ExtraFiles, NodeConfig, RunConfig, ScriptArguments, reject_arguments, reject_options
+from node.cli.draft_options import (
+    ExtraFiles,
+    NodeConfig,
+    ReadAs,
+    RunConfig,
+    ScriptArguments,
+    reject_arguments,
+    reject_options,
+)
 from node.cli.progress import byte_bar
-from node.cli.table import ReadAs, print_notes
+from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe

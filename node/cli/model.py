@@ -21,11 +21,11 @@ from node.cli.common import (
     sanitize,
     write_out,
 )
+from node.cli.draft_options import ReadAs
 from node.cli.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.metrics import number
 from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
-from node.cli.table import ReadAs
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
 

@@ -23,8 +23,8 @@ from node.cli.common import (
     sanitize,
     write_out,
 )
+from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar
-from node.cli.table import ReadAs
 from node.ledger.contracts.schemas import SchemaColumn
 
 commands = typer.Typer(

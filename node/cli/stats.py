@@ -19,7 +19,7 @@ from node.cli.common import (
     publish,
     sanitize,
 )
-from node.cli.table import ReadAs
+from node.cli.draft_options import ReadAs
 
 if TYPE_CHECKING:
     # For annotations only: they load numpy.

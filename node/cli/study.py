@@ -26,7 +26,7 @@ from node.cli.common import (
     report,
     write_out,
 )
-from node.cli.table import ReadAs
+from node.cli.draft_options import ReadAs
 
 commands = typer.Typer(
     no_args_is_help=True,

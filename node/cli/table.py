@@ -11,18 +11,12 @@ from node.api.converting import NotConverted
 from node.api.tables import Checked
 from node.app.common.units import counted
 from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_note, print_table
+from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar
 
 if TYPE_CHECKING:
     # For annotations only: it loads pyarrow, which the daemon and most commands do not need.
     from node.tables import Fit, Misfit
-
-# A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
-READ_AS_HELP = (
-    "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
-)
-ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
 
 Schema = Annotated[str, typer.Option(help="OWNER/NAME for the latest version, OWNER/NAME/VERSION, or a schema file.")]
 

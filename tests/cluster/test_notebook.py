@@ -1,4 +1,4 @@
-"""The notebook of the manual runs from its first cell to its last, and plots what the members learnt."""
+"""The manual's notebooks run from their first cell to their last, and show a plot."""
 
 import nbformat
 import pytest
@@ -8,7 +8,6 @@ from tests.tools import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-NOTEBOOK = ROOT / "docs" / "notebook.ipynb"
 FORKING = f"""
 import sys
 sys.path.append({str(ROOT)!r})
@@ -21,12 +20,13 @@ LAUNCHER.is_enabled = sys.platform == "linux"
 """What tests/conftest.py does for pytest's own process."""
 
 
-async def test_the_notebook_trains_and_plots():
-    notebook = nbformat.read(NOTEBOOK, as_version=4)
+@pytest.mark.parametrize(("name", "kind", "plot"), [("notebook", "image/png", ""), ("statistics", "text/html", "<svg")])
+async def test_the_notebook_runs_and_plots(name, kind, plot):
+    notebook = nbformat.read(ROOT / "docs" / f"{name}.ipynb", as_version=4)
     notebook.cells.insert(0, nbformat.v4.new_code_cell(FORKING))
 
     await NotebookClient(notebook, timeout=500, kernel_name="python3").async_execute()
 
     outputs = [output for cell in notebook.cells if cell.cell_type == "code" for output in cell.outputs]
-    assert any("image/png" in output.get("data", {}) for output in outputs)
+    assert any(plot in output.data[kind] for output in outputs if kind in output.get("data", {}))
     assert not [output for output in outputs if output.output_type == "error"]

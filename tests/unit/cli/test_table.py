@@ -7,8 +7,8 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from node.cli.common import CommandError
+from node.cli.draft_options import READ_AS_HELP
 from node.cli.main import lepton
-from node.cli.table import READ_AS_HELP
 from node.tables import read_as
 
 ROWS = "age,chol\n" + "".join(f"{40 + at},{5 + at / 10}\n" for at in range(20))

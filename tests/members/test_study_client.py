@@ -1,0 +1,166 @@
+"""The Python client and the commands of studies, on members in this process."""
+
+import asyncio
+import json
+import re
+import shlex
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+from typer.testing import CliRunner
+
+from node.analytics.errors import AnalyticsError
+from node.api import DaemonRefused, InvalidArgument, QueryBlocked, QueryFailed
+from node.cli.main import lepton
+from node.testing.cluster import Cluster
+from tests.tools.sharing import client
+from tests.tools.trial_rows import trial_rows, write_trial
+
+pytestmark = pytest.mark.slow
+
+WAIT_S = 120
+
+
+class Pair:
+    """The analyst m1 and the data owner m2."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.questions, self.notices = [], []
+        self.analyst = self.owner = None
+
+    async def synced(self, outcome):
+        await self.cluster.until_height(outcome.height, WAIT_S)
+        return outcome.id
+
+    async def propose(self, rows, edit=lambda text: text):
+        root = self.cluster["m2"].folder.root
+        draft = await self.owner.studies.draft(write_trial(root / "rows.csv", rows), owners=["m2"], analysts=["m1"])
+        (root / "study.toml").write_text(edit(draft.text))
+        return await self.synced(await self.analyst.studies.propose(root / "study.toml"))
+
+    async def run(self, org, line):
+        """Run a command in a thread, because the members need this one."""
+        words = ["--dir", str(self.cluster[org].folder.root), *shlex.split(line.removeprefix("lepton "))]
+        done = await asyncio.to_thread(CliRunner().invoke, lepton, words, env={"COLUMNS": "200"})
+        await self.cluster.until_height(self.cluster[org].height, WAIT_S)
+        return done
+
+
+@asynccontextmanager
+async def pair(**options):
+    async with Cluster(2, network="memory", **options) as cluster, AsyncExitStack() as stack:
+        net = Pair(cluster)
+        net.analyst = await stack.enter_async_context(client(cluster["m1"], say=net.notices.append))
+        net.owner = await stack.enter_async_context(client(cluster["m2"], confirm=net.questions.append))
+        yield net
+
+
+async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_names():
+    rows = trial_rows(1)
+    rows[1] = ("", *rows[1][1:])
+    async with pair() as net:
+        study = await net.propose(rows)
+        with pytest.raises(InvalidArgument, match=f"waiting for m2 to run: lepton study approve {study[:8]}"):
+            await net.analyst.stats.count()
+        assert f"lepton study approve {study[:8]}" in (await net.run("m2", "status")).output
+        assert "lepton study" not in (await net.run("m1", "status")).output
+        prompt = await net.run("m2", f"study approve {study[:8]} --data rows.csv")
+        assert "add --yes" in str(prompt.exception)
+        for text in ("levels control, drug", "--trim-cohorts", "not differential privacy", "age, cholesterol"):
+            assert text in prompt.output
+        await net.synced(await net.owner.studies.approve(study[:8], "rows.csv"))
+
+        with pytest.raises(AnalyticsError, match=r"id you mean '?cholesterol"):
+            await net.analyst.stats.table1(["cholestrol"])
+        blocked = await net.run("m1", "stats histogram age --json")
+        assert isinstance(blocked.exception, QueryBlocked)
+        assert json.loads(blocked.stdout)["rule"] == "cohort-size"
+        assert "--trim-cohorts" in str(blocked.exception)
+        assert (await net.analyst.studies.get())["used"] == 1
+
+        amendment = await net.synced(await net.analyst.studies.amend())
+        assert (await net.run("m2", f"study approve {amendment[:8]} --trim-cohorts --yes")).exit_code == 0
+        result = await net.analyst.stats.histogram("age")
+
+        assert (result.json["rows"], result.json["excluded"]) == (195, 5)
+        assert (await net.owner.stats.result(result.id[:8])).json == result.json
+        assert re.search(
+            r"m1 .* histogram age --cohort complete_age .* done", (await net.run("m2", "study show")).output
+        )
+        with pytest.raises(InvalidArgument, match=f"was amended; use --study {amendment[:8]}"):
+            await net.analyst.stats.count(study=study[:8])
+
+
+async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks_for(tmp_path):
+    rows = trial_rows(1)
+    async with pair() as net:
+        study = await net.propose(rows, lambda text: re.sub(r"complete_cholesterol = .*", "", text))
+        other = [(*row[:2], "placebo", *row[3:]) if at < 20 else row for at, row in enumerate(rows)]
+        other = [("", *row[1:]) if at % 10 == 1 else row for at, row in enumerate(other)]
+        write_trial(net.cluster["m2"].folder.root / "other.csv", other)
+        with pytest.raises(DaemonRefused, match="lepton study amend --data"):
+            await net.owner.studies.approve(study, "other.csv")
+
+        amendment = await net.synced(await net.owner.studies.amend(data="other.csv"))
+        assert net.questions[-1].rows == (("column arm", "levels control, drug, placebo"),)
+        await net.synced(await net.owner.studies.approve(amendment, "other.csv"))
+        with pytest.raises(InvalidArgument, match="adds nothing"):
+            await net.owner.studies.amend(data="other.csv")
+
+        (warning,) = [
+            text for text in (await net.analyst.stats.histogram("cholesterol")).json["warnings"] if "run:" in text
+        ]
+        proposed = await net.run("m1", warning.partition("run: ")[2])
+        assert (
+            await net.run("m2", re.search(r"lepton study approve \w+", proposed.output)[0] + " --yes")
+        ).exit_code == 0
+        assert (await net.analyst.stats.histogram("cholesterol")).json["rows"] == 180
+
+        file = tmp_path / "edited.toml"
+        await net.run("m1", f"study show --out {file}")
+        file.write_text(file.read_text().replace("quota = 500", "quota = 7"))
+        await net.run("m1", f"study amend --file {file}")
+        assert re.search(r"quota .*\b7\b.*was: .*500", (await net.run("m2", "study show")).output)
+
+
+async def test_an_unlisted_query_waits_for_a_person_and_the_quota_ends_the_study():
+    def restrict(text):
+        return re.sub(r"queries = .*", "queries = []", text).replace("quota = 500", "quota = 3")
+
+    async def ask():
+        net.notices.clear()
+        task = asyncio.ensure_future(net.analyst.stats.count())
+        await net.cluster.until(lambda: net.notices, WAIT_S)
+        await net.cluster.until_height(net.cluster["m1"].height, WAIT_S)
+        return task, re.search(r"lepton stats approve (\w+)", net.notices[0])[1]
+
+    async with pair() as net:
+        await net.synced(await net.owner.studies.approve(await net.propose(trial_rows(1), restrict), "rows.csv"))
+
+        task, query = await ask()
+        assert f"lepton stats approve {query}" in (await net.run("m2", "status")).output
+        await net.owner.stats.approve(query)
+        assert net.questions[-1].notes[0] == "m1 asks: count"
+        assert (await task).json["rows"] == 200
+
+        task, query = await ask()
+        await net.run("m2", f"stats refuse {query} --why 'not in the protocol'")
+        with pytest.raises(QueryFailed, match="not in the protocol"):
+            await task
+
+        task, query = await ask()
+        await net.run("m1", f"stats cancel {query}")
+        with pytest.raises(QueryFailed, match="cancelled"):
+            await task
+
+        with pytest.raises(
+            InvalidArgument, match="has used its quota of 3 queries; to continue, run: lepton study amend"
+        ):
+            await net.analyst.stats.count()
+
+
+async def test_a_study_needs_the_upgrade():
+    async with pair(protocol=2) as net:
+        with pytest.raises(InvalidArgument, match="lepton network upgrade"):
+            await net.propose(trial_rows(1))

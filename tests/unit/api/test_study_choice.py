@@ -1,0 +1,57 @@
+import pytest
+
+from node.api import InvalidArgument
+from node.api.study_choice import current_study, study_to_query
+from node.api.study_text import query_text
+
+
+def study(id_, state="active", **fields):
+    defaults = {"name": "trial", "proposer": "lab", "owners": ["east"], "analysts": ["lab"], "awaited": ["east"]}
+    defaults |= {"used": 0, "quota": 5, "reason": "east withdrew", "amends": None, "superseded_by": None}
+    return {"id": id_, "state": state, **defaults, **fields}
+
+
+def test_queries_use_the_active_study_and_amendments_build_on_the_newest_open_one():
+    studies = [
+        study("e", "refused", amends="d"),
+        study("d", "proposed", amends="c"),
+        study("c", "refused", amends="b"),
+        study("b", amends="a"),
+        study("a", "superseded", superseded_by="b"),
+        study("z", proposer="east", analysts=["east"]),
+    ]
+
+    assert (study_to_query(studies, "lab"), current_study(studies, "lab")) == ("b", "d")
+
+
+@pytest.mark.parametrize(
+    ("studies", "message"),
+    [
+        ([], "in no study: .* add --data FILE"),
+        ([study("a"), study("b")], r"choose one with --study: a \(trial\), b"),
+        ([study("a", "expired")], "has expired; to continue, run: lepton study amend a"),
+        ([study("a", "withdrawn")], r"has ended \(east withdrew\)"),
+        ([study("a", analysts=["east"])], "lab is not an analyst"),
+    ],
+)
+def test_without_one_usable_study_the_error_says_what_to_do(studies, message):
+    with pytest.raises(InvalidArgument, match=message):
+        study_to_query(studies, "lab")
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        (None, "an invalid query"),
+        ({"kind": "table1", "variables": ["a b", "c"], "by": "d", "cohort": "e"}, "table1 'a b' c --by d --cohort e"),
+        ({"kind": "km", "time": "t", "event": "e", "event_level": "2"}, "km --time t --event e --event-level 2"),
+        ({"kind": "cox", "time": "t", "event": "e"}, "cox 'Surv(t, e) ~ strata(site)'"),
+        (
+            {"kind": "glm", "response": {"column": "y"}, "family": "poisson", "robust": True, "references": {"a": "b"}},
+            "glm 'y ~ 1' --ref a=b --family poisson --robust",
+        ),
+        ({"kind": "validate", "job": "ab" * 32, "task": "binary", "outcome": "y"}, "validate abababab"),
+    ],
+)
+def test_a_query_is_listed_as_its_command(fields, text):
+    assert query_text(fields) == text

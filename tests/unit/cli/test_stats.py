@@ -1,0 +1,136 @@
+"""`lepton stats --data`, `lepton.local_stats` and `lepton study new`, which need no member."""
+
+import json
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from scipy.stats import linregress
+from typer.testing import CliRunner
+
+import lepton
+from node.base.errors import EXPLAINED
+from node.cli.main import lepton as application
+from tests.tools.trial_rows import HEADER, trial_rows, write_trial
+
+pytestmark = pytest.mark.slow
+
+ROWS = trial_rows(1)
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    write_trial(tmp_path / "rows.csv", ROWS)
+    return tmp_path
+
+
+def run(*words):
+    return CliRunner().invoke(application, words)
+
+
+def stats(*words):
+    done = run("stats", *words, "--data", "rows.csv", "--json")
+    assert done.exit_code == 0, repr(done.exception)
+    return json.loads(done.stdout)
+
+
+def test_a_local_regression_uses_the_complete_cases_and_saves_every_format(folder):
+    age, cholesterol = np.array([(row[0], row[3]) for row in ROWS if row[3] != ""]).T
+    names = [f"fit.{suffix}" for suffix in ("csv", "xlsx", "svg", "html", "txt", "json")]
+
+    fit = stats("glm", "cholesterol ~ age", *(word for name in names for word in ("--out", name)))
+
+    expected, slope = linregress(age, cholesterol), fit["terms"][1]
+    assert (fit["rows"], fit["excluded"], fit["id"]) == (180, 20, None)
+    assert [slope[key] for key in ("estimate", "std_error", "p")] == pytest.approx(
+        [expected.slope, expected.stderr, expected.pvalue]
+    )
+    assert {path.name for path in folder.iterdir()} == {"rows.csv", *names}
+    assert json.loads((folder / "fit.json").read_text()) == fit
+
+
+def test_options_select_the_reference_the_missing_codes_and_a_drafts_cohort(folder):
+    assert run("study", "new", "rows.csv").exit_code == 0
+    with (folder / "study.toml").open("a") as file:
+        file.write('older = { where = ["age >= 65"] }\n')
+
+    fit = stats("glm", "disease ~ arm", "--family", "binomial", "--ref", "arm=drug")
+    older = stats("histogram", "cholesterol", "--study", "study.toml", "--cohort", "older")
+    coded = stats("histogram", "age", "--missing", "age=50", "--missing", "days=1")
+
+    assert [term["name"] for term in fit["terms"]] == ["(Intercept)", "armcontrol"]
+    assert older["rows"] == sum(row[0] >= 65 and row[3] != "" for row in ROWS)
+    assert coded["rows"] == sum(row[0] != 50 for row in ROWS)
+    assert "--force" in str(run("study", "new", "rows.csv").exception)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (["table1", "cholestrol"], "cholesterol"),
+        (["glm", "disease ~ agee"], "Did you mean age?"),
+        (["count", "--out", "count.pdf"], "unsupported extension"),
+        (["count", "--out", "absent/count.csv"], "there is no folder absent"),
+        (["count", "--out", "rows.csv"], "would replace the data"),
+        (["count", "--cohort", "older"], "add --study"),
+        (["count", "--missing", "agee=0"], "did you mean 'age'"),
+        (["crosstab", "", "sex"], "invalid query"),
+        (["glm", "age ~ arm", "--ref", "arm"], "write COLUMN=LEVEL"),
+        (["glm", "age ~ arm", "--ref", "arm=drug", "--ref", "arm=control"], "choose one"),
+    ],
+)
+def test_a_mistake_is_explained(words, message):
+    error = run("stats", *words, "--data", "rows.csv").exception
+
+    assert isinstance(error, EXPLAINED)
+    assert message in str(error)
+
+
+def test_the_output_file_is_checked_before_the_member_is_asked():
+    assert "unsupported extension" in str(run("stats", "count", "--out", "count.pdf").exception)
+
+
+def test_a_files_own_site_column_is_not_mistaken_for_the_data_owners(folder):
+    write_trial(folder / "rows.csv", ROWS, ["site" if name == "arm" else name for name in HEADER])
+
+    assert "rename the column" in str(run("stats", "glm", "age ~ site", "--data", "rows.csv").exception)
+
+
+def test_separation_prints_the_result_and_fails(folder):
+    write_trial(folder / "rows.csv", [(age, int(age > 50)) for age in range(30, 70)], ("age", "disease"))
+
+    done = run("stats", "glm", "disease ~ age", "--family", "binomial", "--data", "rows.csv", "--json")
+
+    assert json.loads(done.stdout)["converged"] is False
+    assert "did not converge" in str(done.exception)
+
+
+def test_a_result_displays_and_converts_to_a_data_frame(monkeypatch):
+    result = lepton.local_stats("rows.csv").km("days", "died", by="arm")
+
+    assert "<svg" in result._repr_html_()
+    assert "Rows used: 200" in repr(result)
+    monkeypatch.setitem(sys.modules, "pandas", None)
+    with pytest.raises(ImportError, match="pip install pandas"):
+        result.to_pandas()
+    monkeypatch.setitem(sys.modules, "pandas", SimpleNamespace(DataFrame=lambda rows, columns: (rows, columns)))
+    rows, columns = result.to_pandas()
+    assert (rows[0][1], len(rows[0])) == (sum(row[2] == "control" for row in ROWS), len(columns))
+
+
+def test_the_commands_start_without_numpy_and_run_without_torch():
+    program = (
+        "import sys, node.cli.stats, node.cli.study, node.cli.main\n"
+        "assert not {'numpy', 'pyarrow'} & sys.modules.keys()\n"
+        "import node.api.stats, node.api.studies\n"
+        "assert not {'pyarrow', 'scipy'} & sys.modules.keys()\n"
+        "node.cli.main.lepton(['stats', 'glm', 'age ~ sex', '--data', 'rows.csv'], standalone_mode=False)\n"
+        "assert 'torch' not in sys.modules"
+    )
+
+    done = subprocess.run([sys.executable, "-P", "-c", program], capture_output=True, text=True, check=False)
+
+    assert done.returncode == 0, done.stderr
