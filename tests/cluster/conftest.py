@@ -115,8 +115,8 @@ class Site(ProcessCluster):
         return alive(family(found for found in psutil.process_iter() if str(self.root) in _words(found)))
 
     def idle_daemons(self) -> list[psutil.Process]:
-        """The daemons, once no learner runs beside them."""
-        found = self.daemons()
+        """The daemons, once no learner runs beside them. A study's worker stays for a while."""
+        found = [process for process in self.daemons() if "node.analytics.worker" not in _words(process)]
         return found if all("node.cli" in _words(process) for process in found) else []
 
     def logs(self) -> dict[str, str]:

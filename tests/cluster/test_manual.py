@@ -19,6 +19,7 @@ from typer.testing import CliRunner
 
 from node.cli.main import lepton
 from node.local.plan import member_names, partition_rows, read_scenario, write_job
+from node.local.study import start_study
 from node.programs.sandbox import why_not
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("forked_tasks")]
@@ -37,6 +38,7 @@ PRACTISED = (
     "training",
     "evaluation",
     "model-cards",
+    "statistics",
     "privacy",
     "python",
     "programs",
@@ -126,7 +128,7 @@ def test_three_organisations_found_a_network_as_the_manual_says(tmp_path, tools)
 def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, tools):
     site = tools.Site(tmp_path, ORGS)
     scenario, _ = write_job(read_scenario("heart"), tmp_path, seed=0)
-    partition_rows(scenario, member_names(scenario, None), tmp_path, seed=0)
+    shares = partition_rows(scenario, member_names(scenario, None), tmp_path, seed=0)
     reader = Reader(site)
     try:
         site.found(scenario.name)
@@ -135,6 +137,7 @@ def test_the_practice_network_does_what_the_other_pages_type_on_it(tmp_path, too
             with (site.folder("cleveland") / "node.toml").open("a") as settings:
                 settings.write("\n[learning]\nunconfined = true\n")
         asyncio.run(site.start())
+        asyncio.run(start_study(site, scenario, shares))
         typed = {page: reader.type_page(ROOT / "docs" / f"{page}.md") for page in PRACTISED}
     finally:
         site.stop()

@@ -18,7 +18,7 @@ import lepton
 from node.cli.main import lepton as application
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("statistics")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 ANALYST = "lab"
 ROWS = {"east": trial_rows(1), "north": trial_rows(2), "west": trial_rows(3)}

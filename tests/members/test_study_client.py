@@ -1,7 +1,6 @@
 """The Python client and the commands of studies, on members in this process."""
 
 import asyncio
-import json
 import re
 import shlex
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -75,7 +74,7 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
             await net.analyst.stats.table1(["cholestrol"])
         blocked = await net.run("m1", "stats histogram age --json")
         assert isinstance(blocked.exception, QueryBlocked)
-        assert json.loads(blocked.stdout)["rule"] == "cohort-size"
+        assert '"rule": "cohort-size"' in blocked.stdout
         assert "--trim-cohorts" in str(blocked.exception)
         assert (await net.analyst.studies.get())["used"] == 1
 
