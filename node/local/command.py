@@ -176,7 +176,7 @@ async def _start_study(cluster: ProcessCluster, scenario: Scenario, shares: list
     except ExplainedError as error:
         return f"\nIt has no study for statistics: {error}"
     columns = list(study.plan.columns)[:3]
-    command = shlex.join(["--dir", str(short_path(cluster.folder(cluster.orgs[0]))), "stats", "table1", *columns])
+    command = shlex.join(["--dir", str(cluster.folder(cluster.orgs[0])), "stats", "table1", *columns])
     return f"\nIt has an approved study. For a first federated statistic, run:\n  {_lepton()} {command}"
 
 
