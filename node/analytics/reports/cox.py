@@ -34,6 +34,6 @@ def report(result: Result, analysis: Analysis) -> Report:
         test = {"statistic": finite(statistic), "df": df, "p": p}
         relation = f"p = {p_value(p)}".replace("= <", "< ")
         facts.append(("Likelihood-ratio test", f"{fixed(statistic, 2)} on {df} df, {relation}"))
-    json = {"ties": query.ties, "strata": [SITE, *query.strata], "events": events}
+    json: Result = {"ties": query.ties, "strata": [SITE, *query.strata], "events": events}
     json |= {"log_likelihood": fitted, "null_log_likelihood": null, "likelihood_ratio": test}
     return model_report(result, query, analysis.plan, _STYLE, facts, json, [])

@@ -10,6 +10,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.analytics.sums.procedure import Result
 
+_EXACT = 1e-20
 _OVERDISPERSED = 2
 """The deviance per degree of freedom above which a Poisson model's standard errors are clearly too small."""
 
@@ -43,6 +44,8 @@ def report(result: Result, analysis: Analysis) -> Report:
             sigma, explained = math.sqrt(deviance / df), finite(1 - deviance / null) if null else None
             facts += [("Residual SD", number(sigma, 4)), ("R-squared", fixed(explained, 3))]
             json |= {"sigma": sigma, "r_squared": explained}
+            if null is not None and deviance <= _EXACT * null:
+                warnings.append("The terms determine the outcome exactly, so the standard errors are rounding errors.")
         elif query.family == "poisson" and not query.robust:
             if is_binary and query.exposure is None:
                 warnings.append("The outcome has two values, so these intervals are too wide. Add --robust.")

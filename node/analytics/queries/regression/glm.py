@@ -135,11 +135,11 @@ class _GlmObjective(Objective):
     def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
         size = len(point)
         sums = PointSums(0.0, np.zeros(size), np.zeros((size, size)), np.zeros((size, size)))
-        total = squares = np.float64(0)
+        total = squares = 0.0
         for rows in self.design.chunks(frame.rows):
             columns, response, offset = self._read(frame, rows, basis)
             working = _working(self._query.family, response, point @ columns + offset)
-            total, squares = total + working.weights.sum(), squares + working.weights @ working.weights
+            total, squares = total + float(working.weights.sum()), squares + float(working.weights @ working.weights)
             # The basis is orthonormal under the null model's weights.
             leverage = np.einsum("ij,ij->j", columns, columns) * self._null_weight * np.exp(offset)
             sums.levers += np.abs(columns[:, leverage > LEVERAGE_MAX]).argmax(axis=0).tolist()
@@ -151,7 +151,7 @@ class _GlmObjective(Objective):
             columns *= np.sqrt(working.weights)
             sums.information += columns @ columns.T
         if frame.rows:
-            sums.effective_rows = float(total * total / squares) if squares else 0.0
+            sums.effective_rows = total * total / squares if squares else 0.0
         return sums
 
     def _read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:

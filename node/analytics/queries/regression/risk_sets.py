@@ -66,7 +66,7 @@ class RiskSets:
         # An entry of the stream is part of every running sum after it.
         hazards = np.bincount(self._after[time] - 1, on_all, len(self) + 1)
         hazards[:-1] += np.bincount(self._before[time], on_survivors, len(self) + 1)[1:]
-        expected = risks * np.cumsum(hazards[-2::-1])[::-1]
+        expected: Array = risks * np.cumsum(hazards[-2::-1])[::-1]
         residuals = -expected
         residuals[self._events] += 1
 

@@ -51,7 +51,7 @@ def test_odds_ratio_has_woolf_interval_and_reference_row():
     report = STUDY.report("ill ~ sex", family="binomial")
 
     reference, male = report.figure.estimates
-    assert (reference.label, reference.value, reference.low) == ("sexF", 1, None)
+    assert (reference.label, reference.value, reference.low) == ("sex: F", 1, None)
     assert [male.low, male.value, male.high] == pytest.approx(
         ratio * np.exp(error * stats.norm.ppf([0.025, 0.5, 0.975]))
     )
@@ -86,6 +86,10 @@ def test_empty_levels_are_dropped():
 def test_factor_with_one_level_is_an_error():
     with pytest.raises(AnalyticsError, match="sex has only one level"):
         Study(ROWS | {"sex": ["F"] * 240}, levels={"sex": ("F", "M")}).fit("score ~ sex")
+
+
+def test_exact_fit_warns():
+    assert "exactly" in STUDY.report("months ~ age").warnings[0]
 
 
 def test_numeric_levels_warn_that_they_are_a_trend():
