@@ -8,9 +8,10 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, get_args
 
 from node.analytics.data.choices import parse_choices
+from node.analytics.spec.query import Kind
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread
@@ -69,7 +70,9 @@ class Studies:
         """Return the studies and the queries that wait for this member's operator."""
         org = self._session.settings.org
         own = [study for study in await self.list() if org in study["owners"]]
-        active = [await self.get(study["id"]) for study in own if study["state"] == "active"]
+        # The dashboard calls this every second, and a study that permits every kind has no query that waits.
+        limited = [study for study in own if not set(get_args(Kind)) <= set(study["kinds"])]
+        active = [await self.get(study["id"]) for study in limited if study["state"] == "active"]
         return (
             [study for study in own if study["state"] == "proposed" and org in study["awaited"]],
             [query for study in active for query in study["queries"] if query["decision"]],

@@ -1,20 +1,32 @@
-"""A study on a chain in memory, whose members report the results of local runs, for tests of saved results."""
+"""A study on a chain in memory, whose members report the results of local runs, for tests of saved results.
+
+`python -m tests.tools.result_pages` records the pages of the latest format. Never run it for a released format.
+"""
+
+from pathlib import Path
 
 import numpy as np
 
 from node.analytics.queries.local import run_locally
+from node.analytics.queries.validate import frame_of
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import encode_recipe
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, encode_state
-from node.app.formats.result_page import write_page
+from node.app.formats.result_page import FORMAT, write_page
+from node.base.codec import encode
 from node.ledger.contracts import studies
 from node.ledger.contracts import training as t
 from node.testing.signing import verify_hash
 from tests.tools.model_cards import ORGS, Story, sha256
 from tests.tools.study_bench import DAY_MS, KEY
 
+RECORDED = Path(__file__).parents[1] / "unit" / "app" / "formats" / "results"
 ANALYST, *OWNERS = ORGS
 ROWS = 120
 PLAN = parse_plan(
@@ -47,8 +59,15 @@ def frame(site):
     )
 
 
-def final_state(query, frames=None):
-    frames = frames or [frame(site) for site in range(len(OWNERS))]
+def predictions(site, task):
+    scores, noise = np.random.default_rng(site).random((2, ROWS))
+    labels = (noise < scores).astype(np.float64) if task == "binary" else scores + (noise - 0.5) / 2
+    return frame_of(labels.tobytes(), scores.tobytes())
+
+
+def final_state(query):
+    sites = range(len(OWNERS))
+    frames = [predictions(site, query.task) if query.kind == "validate" else frame(site) for site in sites]
     return encode_state(Answered(run_locally(Analysis(PLAN, query, tuple(OWNERS)), frames)))
 
 
@@ -84,3 +103,28 @@ class StudyStory(Story):
 
     def page(self):
         return write_page(self.genesis, self.society.state, self, self.id, self.state, verify_hash)
+
+
+def record():
+    queries = {
+        "count": Count(),
+        "table1": Table1(variables=("age", "visits", "sex"), by="arm"),
+        "crosstab": Crosstab(row="sex", column="died"),
+        "histogram": Histogram(column="age", by="sex"),
+        "km": KaplanMeier(time="days", event="died", by="arm"),
+        "cox": cox_query("Surv(days, died) ~ age + arm + strata(sex)", PLAN),
+        "glm-gaussian": glm_query("age ~ sex + site", PLAN),
+        "glm-binomial": glm_query("died ~ age * sex + arm", PLAN, family="binomial"),
+        "glm-poisson": glm_query("visits ~ sex + log(age)", PLAN, family="poisson", robust=True),
+        "validate-binary": Validate(job="3f9a" * 16, task="binary", outcome="died = 1"),
+        "validate-regression": Validate(job="3f9a" * 16, task="regression", outcome="days"),
+    }
+    folder, story = RECORDED / str(FORMAT), StudyStory()
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
+    for name, query in queries.items():
+        (folder / f"{name}.html").write_bytes(story.ask(query).finish(final_state(query)).page().encode())
+
+
+if __name__ == "__main__":
+    record()

@@ -1,29 +1,34 @@
 """A saved result shows what the ledger records, and fails verification if anything about it changes."""
 
 import base64
+import math
 import re
 import zlib
 from dataclasses import replace
-from pathlib import Path
+from typing import get_args
 
 import pytest
+from scipy import special
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.reports import crosstab, km
 from node.analytics.reports.output import save
 from node.analytics.reports.report import Report
 from node.analytics.spec.descriptive import Count
+from node.analytics.spec.query import Kind
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Withheld, encode_state
 from node.app.formats.proven_page import pack
-from node.app.formats.result_page import Embedded, ResultPageError, verify_page
+from node.app.formats.result_page import FORMAT, Embedded, ResultPageError, verify_page
 from node.base.codec import decode, encode
+from node.base.types import Genesis
 from node.ledger.contracts import studies, training
 from node.ledger.errors import Unprovable
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
-from tests.tools.result_pages import ANALYST, OWNERS, StudyStory, final_state
+from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, StudyStory, final_state
 
-RESULTS = Path(__file__).with_name("results")
+PAGES = sorted(RECORDED.glob("*/*.html"))
 PROOF = re.compile(r'(?<=data-format="1">)[^<]*')
 QUERY = KaplanMeier(time="days", event="died", by="sex")
 
@@ -138,3 +143,34 @@ def test_a_local_result_is_not_verifiable(tmp_path, story):
 
     with pytest.raises(ResultPageError, match=r"not verifiable.*--data"):
         verify_page(tmp_path / "local.html", story.genesis)
+
+
+def verify_recorded(path):
+    return verify_page(path, decode(Genesis, bytes.fromhex(path.with_name("genesis.hex").read_text())), verify_hash)
+
+
+@pytest.mark.parametrize("path", PAGES, ids=lambda path: f"{path.parent.name}-{path.stem}")
+def test_recorded_pages_verify_forever(path):
+    """Never record a released format again: if this fails, so does every result that users have handed out."""
+    assert verify_recorded(path).result["kind"] == path.stem.partition("-")[0]
+
+
+def test_every_kind_of_query_has_a_recorded_page():
+    assert {path.stem.partition("-")[0] for path in PAGES if path.parent.name == str(FORMAT)} == set(get_args(Kind))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("factor", [1 - 1e-13, 1 + 1e-13])
+def test_pages_verify_with_other_last_digits_from_the_math_libraries(monkeypatch, factor):
+    def perturbed(function):
+        return lambda *arguments: function(*arguments) * factor
+
+    for name in ("exp", "log", "lgamma"):
+        monkeypatch.setattr(math, name, perturbed(getattr(math, name)))
+    for name in ("ndtr", "ndtri", "stdtr", "stdtrit", "chdtrc"):
+        for module in (special, crosstab, km):
+            if hasattr(module, name):
+                monkeypatch.setattr(module, name, perturbed(getattr(module, name)))
+
+    for path in PAGES:
+        verify_recorded(path)
