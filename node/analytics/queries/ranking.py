@@ -49,7 +49,7 @@ class _Grid:
 
     def bins(self, frame: Frame) -> NDArray[np.intp]:
         scores = (_logits(frame) - self.mean) / self.spread
-        return np.minimum(((scores / (1 + np.abs(scores)) + 1) * (FINE_BINS // 2)).astype(np.intp), FINE_BINS - 1)
+        return np.asarray(np.minimum((scores / (1 + np.abs(scores)) + 1) * (FINE_BINS // 2), FINE_BINS - 1), np.intp)
 
 
 def rank_scores(rows: int, positives: int, k: int, *, own_cells: bool) -> Steps[Result]:
@@ -131,7 +131,7 @@ def _quantile_bins(fine: Counts, count: int, k: int) -> Counts:
     """For each fine bin, its index among up to `count` bins of about equal size, and of at least k rows."""
     rows = int(fine.sum())
     bins = np.minimum((2 * np.cumsum(fine) - fine) * count // (2 * rows), count - 1)
-    return _merge_small(np.bincount(bins, fine)[:, None].astype(np.int64), k)[bins]
+    return np.asarray(_merge_small(np.bincount(bins, fine)[:, None].astype(np.int64), k)[bins])
 
 
 def _merge_small(cells: Counts, k: int) -> Counts:
@@ -169,7 +169,7 @@ def _placements(fine: Counts, coarse: Counts, positives: Counts, auc: float) -> 
             return np.asarray(rows / (1 + np.exp(-slope * scores - shifts[bins])))
 
         limits = np.full(len(positives), 40 + abs(slope) * np.abs(scores).max())
-        return expected(_solve(lambda shifts: np.bincount(bins, expected(shifts)) - positives, limits))
+        return expected(_solve(lambda shifts: np.asarray(np.bincount(bins, expected(shifts)) - positives), limits))
 
     def below(weights: Floats) -> Floats:
         return np.asarray((np.cumsum(weights) - weights / 2) / weights.sum())

@@ -24,7 +24,7 @@ def at_risk(events: Counts, censored: Counts) -> Counts:
 
 def product_limit(events: Counts, censored: Counts) -> Floats:
     """The survival probability after each time."""
-    return np.cumprod(1 - events / np.maximum(at_risk(events, censored), 1))
+    return np.cumprod(1 - events / np.maximum(at_risk(events, censored), 1), dtype=np.float64)
 
 
 def median_span(curve: Floats) -> tuple[int, int] | None:

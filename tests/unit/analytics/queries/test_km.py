@@ -1,5 +1,6 @@
 """Kaplan-Meier curves. The reference numbers are from R; see survival_reference.R."""
 
+import hashlib
 import json
 from dataclasses import replace
 from pathlib import Path
@@ -308,6 +309,12 @@ def test_times_that_contradict_the_counts_are_rejected() -> None:
 
     assert isinstance(state, Withheld)
     assert state.rule == INCONSISTENT
+
+
+def test_the_result_has_the_same_bits_on_every_machine() -> None:
+    result = json.dumps(run_locally(*study(by="arm")), sort_keys=True)
+
+    assert hashlib.sha256(result.encode()).hexdigest()[:16] == "8e59b66b81636ca4"
 
 
 def test_the_steps_are_saved_but_not_printed() -> None:
