@@ -46,17 +46,17 @@ def why_unusable(study: StudySummary, org: str) -> str:
 def study_to_query(studies: Sequence[StudySummary], org: str) -> str:
     """The id of the only study that this member can query."""
     usable = [study for study in studies if not why_unusable(study, org)]
-    if not usable and (latest := _latest(studies, org)):
+    if not usable and (latest := latest_versions(studies, org)):
         raise InvalidArgument(why_unusable(latest[0], org))
     return _only(usable, "with --study", "; to query a file, add --data FILE")
 
 
 def current_study(studies: Sequence[StudySummary], org: str) -> str:
     """The id of the latest version of this member's only study."""
-    return _only(_latest(studies, org), "by its id", "")
+    return _only(latest_versions(studies, org), "by its id", "")
 
 
-def _latest(studies: Sequence[StudySummary], org: str) -> list[StudySummary]:
+def latest_versions(studies: Sequence[StudySummary], org: str) -> list[StudySummary]:
     """This member's open studies, or else its ended ones, without those that another of them amends."""
     own = [
         study

@@ -268,11 +268,12 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
             study["name"],
             f"waiting for {', '.join(study['awaited'])}" if study["awaited"] else study["state"],
             f"{study['used']}/{study['quota']}",
+            (study["amends"] or "")[:8],
             study["reason"],
         )
         for study in studies
     ]
-    print_table("studies", ["id", "name", "state", "queries", "reason"], rows)
+    print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
     print_truncation_hint(studies, "lepton study show ID")
 
 
@@ -315,6 +316,7 @@ def show(
 
 async def _print_plan(member: Member, study: Study) -> None:
     # Imported lazily: they build the models of all queries.
+    from node.analytics.spec.plan import Cohort
     from node.api.study_choice import plan_of
     from node.api.study_text import changes, cohort_rows, column_rows, term_changes, term_rows
 
@@ -324,7 +326,15 @@ async def _print_plan(member: Member, study: Study) -> None:
         return
     plan = plan_of(study)
     print_table("columns", ["", ""], column_rows(plan))
-    print_table("cohorts", ["", ""], cohort_rows(plan))
+    # A draft has one of these for each column.
+    single = {f"complete_{name}": name for name in plan.columns}
+    plain = [name for name in single if plan.cohorts.get(name) == Cohort(complete=(single[name],))]
+    cohorts = [row for row in cohort_rows(plan) if row[0] not in plain]
+    if plain:
+        cohorts.append(
+            ("complete_COLUMN", f"complete in COLUMN, for each of: {', '.join(map(single.__getitem__, plain))}")
+        )
+    print_table("cohorts", ["", ""], cohorts)
     if study["amends"] is not None and study["state"] == "proposed":
         earlier = await member.studies.get(study["amends"])
         if earlier["plan"] is not None:
