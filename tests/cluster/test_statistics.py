@@ -173,7 +173,7 @@ def test_a_query_runs_during_training_and_then_validates_the_model(net, tools):
     assert count["rows"] == 600
     assert [(each["id"], each["state"]) for each in jobs] == [(job, "training")]
     assert 100 < validation["rows"] < 200
-    assert validation["auc"]["estimate"] > 0.5
+    assert validation["auc"] > 0.5
 
 
 def test_a_study_of_two_sites(net):
