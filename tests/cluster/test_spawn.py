@@ -158,8 +158,6 @@ def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without
         assert f"--dir {member['dir']} status" in said(tmp_path)
     status = tools.lepton_json("--dir", site.folder("cleveland"), "status")
     assert (status["head_digest"], status["height"]) == (figures["head_digest"], figures["height"])
-    table = tools.lepton("--dir", *shlex.split(said(tmp_path).splitlines()[-1].partition("--dir")[2])).stdout
-    assert f"Sites: {', '.join(site.orgs)}" in table
     assert_idle_without_torch(site, tools)
     # Restarted by the plain command, as the script told the operator.
     pid = status["pid"]
@@ -168,6 +166,8 @@ def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without
     site.launch("cleveland")
     again = asyncio.run(site.linked("cleveland"))
     assert again["head_digest"] == figures["head_digest"]
+    table = tools.lepton("--dir", *shlex.split(said(tmp_path).splitlines()[-1].partition("--dir")[2])).stdout
+    assert f"Sites: {', '.join(site.orgs)}" in table
     tools.assert_clean(site.logs())
     site.stop()
 
