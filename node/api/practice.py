@@ -47,12 +47,13 @@ class Practice:
 
     async def start(self) -> Self:
         """Create the network, start the daemons and wait until they are connected. Raises `ClusterError`."""
-        self._cluster, scenario, shares = await run_in_thread(self._create_cluster)
-        self.members = {org: Member(self._cluster.folder(org)) for org in self._cluster.orgs}
-        await self._cluster.start()
+        cluster, scenario, shares = await run_in_thread(self._create_cluster)
+        self._cluster = cluster
+        self.members = {org: Member(cluster.folder(org)) for org in cluster.orgs}
+        await cluster.start()
         if has_tables(shares):
             try:
-                self.study, _ = await start_study(self._cluster, scenario, shares)
+                self.study, _ = await start_study(cluster, scenario, shares)
             except ExplainedError as error:
                 warn(f"The network has no study for statistics: {error}")
         return self

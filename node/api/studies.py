@@ -307,7 +307,8 @@ class Studies:
             raise InvalidArgument("specify the data with either --data FILE or --dataset NAME")
         if basis and not data_set:
             raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
-        if data and await run_in_thread(Path(data).is_dir):
+        is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
+        if is_folder:
             raise InvalidArgument(f"{data} is a folder, but a study needs a table")
         session, choices = self._session, parse_choices(**options)
         id_ = await session.find("study", study)
