@@ -54,7 +54,8 @@ async def query_detail(member: Member, request: Request) -> PageData:
     """The page `/queries/ID`. A result is not on the ledger, so read-only users don't see it."""
     query, org = await member.stats.get(request.path_params["query"]), (await member.status())["org"]
     is_final = query["state"] in ("done", "withheld")
-    facts = {"query": query, "org": org, "study": await member.studies.get(query["study"]), "report": None, "error": ""}
+    study = await member.studies.get(query["study"])
+    facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
     if is_final and org in query["participants"] and not is_read_only(request):
         try:
             report = (await member.stats.result(query["id"])).report

@@ -4,10 +4,11 @@ import pytest
 
 from node.analytics.spec.descriptive import Histogram, Table1
 from node.analytics.spec.formula.models import glm_query
+from node.api import Member
 from node.api.result_pages import verify_result
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis
-from tests.tools.study_cluster import study_cluster
+from tests.tools.study_cluster import PLAN, rows_of, study_cluster
 
 WIDTHS = (360, 1200)
 
@@ -17,20 +18,21 @@ async def test_a_study_is_approved_and_its_results_are_read(open_link, tmp_path)
     async with study_cluster(3) as net, dashboard(net.cluster) as (m1, login, _):
         write_genesis(net.cluster)
         study = await net.propose(name="Risk factors of heart disease")
-        (m1.folder.root / "rows.csv").rename(tmp_path / "our rows.csv")
+        (data := m1.folder.root / "data").mkdir(exist_ok=True)
+        (m1.folder.root / "rows.csv").rename(data / "our rows.csv")
         owner = await open_link("owner", login.link())
         page = owner.page
 
         await page.get_by_role("link", name="analyst proposed a study").click()
-        await page.get_by_label("Data file").set_input_files(tmp_path / "our rows.csv")
-        await page.get_by_text("If your data doesn't fit the plan").click()
-        await page.get_by_label("Drop rows with a missing value in").select_option("score")
+        form = page.locator("form", has_text="Data in your member folder")
+        await form.get_by_text("If your data doesn't fit the plan").click()
+        await form.get_by_label("Drop rows with a missing value in").select_option("score")
         # The form survives a live update.
         await net.approve("m2")
         await page.get_by_text("Waiting for: m1, m3").wait_for()
         await owner.look("study-proposed")
-        await page.get_by_role("button", name="Upload and approve").click()
-        await page.get_by_text("not differential privacy").wait_for()
+        await page.get_by_role("button", name="Approve with this data").click()
+        await page.get_by_role("button", name="Publish").wait_for()
         await owner.look("study-confirmation")
         await page.get_by_role("button", name="Publish").click()
         await page.get_by_role("link", name="Continue").click()
@@ -65,3 +67,30 @@ async def test_a_study_is_approved_and_its_results_are_read(open_link, tmp_path)
         await owner.look("saved-result")
         assert owner.faults == []
         await page.close()
+
+
+@pytest.mark.timeout(900)
+async def test_a_study_is_proposed_and_approved_with_an_upload_and_with_a_data_set(network, visit, tmp_path):
+    lines = [PLAN["columns"], *rows_of("m9")]
+    (rows := tmp_path / "rows.csv").write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
+    async with Member(network.folder("north")) as member:
+        await member.data.add(rows, name="patients")
+        draft = await member.studies.draft(rows, name="Heart", owners=["east", "north"])
+    (tmp_path / "study.toml").write_text(draft.text)
+    east, north = await visit("east"), await visit("north")
+
+    await east.page.get_by_role("link", name="Studies").click()
+    await east.page.get_by_text("Propose a study").click()
+    await east.page.get_by_label("Study file").set_input_files(tmp_path / "study.toml")
+    await east.page.get_by_role("button", name="Propose").click()
+    await east.page.get_by_label("Data file").set_input_files(rows)
+    await east.page.get_by_role("button", name="Upload and approve").click()
+    await north.page.get_by_role("link", name="east proposed a study").click()
+    await north.page.get_by_role("button", name="Approve with this data set").click()
+    for visitor in (east, north):
+        await visitor.page.get_by_role("button", name="Publish").click()
+        await visitor.page.get_by_role("link", name="Continue").click()
+
+    await east.page.get_by_text("No queries yet").wait_for()
+    await east.look("study-active")
+    assert east.faults + north.faults == []
