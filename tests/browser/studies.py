@@ -74,7 +74,7 @@ async def test_a_study_is_proposed_and_approved_with_an_upload_and_with_a_data_s
     lines = [PLAN["columns"], *rows_of("m9")]
     (rows := tmp_path / "rows.csv").write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
     async with Member(network.folder("north")) as member:
-        await member.data.add(rows, name="patients")
+        await member.data.add(rows, "patients", label="Patients", purpose="tests")
         draft = await member.studies.draft(rows, name="Heart", owners=["east", "north"])
     (tmp_path / "study.toml").write_text(draft.text)
     east, north = await visit("east"), await visit("north")
