@@ -98,9 +98,8 @@ class Stats(Queries):
         plan = plan_of(details)
         query = request.query(plan)
         incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
-        choice = choose_cohort(plan, query.complete_columns, incomplete, cohort)
-        notes = [choice.note] if choice.note else []
-        return await self._ask(details, plan, query.model_copy(update={"cohort": choice.name}), notes)
+        cohort = choose_cohort(plan, query.complete_columns, incomplete, cohort)
+        return await self._ask(details, plan, query.model_copy(update={"cohort": cohort}))
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: loads the learning code.
@@ -113,7 +112,7 @@ class Stats(Queries):
             )
         details = await self._usable(study)
         job = await self._session.client.job(await self._session.find("job", model))
-        return await self._ask(details, plan_of(details), validation_query(job), [])
+        return await self._ask(details, plan_of(details), validation_query(job))
 
     async def _usable(self, study: str) -> Study:
         studies_, org = Studies(self._session), self._session.settings.org
@@ -122,7 +121,7 @@ class Stats(Queries):
             raise InvalidArgument(reason)
         return details
 
-    async def _ask(self, study: Study, plan: Plan, query: Query, notes: Sequence[str]) -> StatsResult:
+    async def _ask(self, study: Study, plan: Plan, query: Query) -> StatsResult:
         call = ask(parse_digest(study["id"], "study"), Analysis(plan, query, tuple(sorted(study["sites"]))))
         id_ = (await self._session.submit(studies.CONTRACT, "ask", call)).id
         if query.kind not in study["kinds"]:
@@ -130,9 +129,9 @@ class Stats(Queries):
                 f"The study does not permit {query.kind} automatically. Each data owner must "
                 f"run: lepton stats approve {short(id_)}"
             )
-        return await self._result(id_, notes)
+        return await self._result(id_)
 
-    async def _result(self, id_: str, notes: Sequence[str] = ()) -> StatsResult:
+    async def _result(self, id_: str) -> StatsResult:
         later = f"To get its result, run: lepton stats show {short(id_)}"
         try:
             summary = await self._wait(id_)
@@ -153,8 +152,8 @@ class Stats(Queries):
             raise QueryFailed(id_, f"query {short(id_)} has no result: {final['message']}")
         query: Query = TypeAdapter(Query).validate_python(final["query"])
         analysis = Analysis(parse_plan(final["plan"]), query, tuple(final["sites"]))
-        report = await run_in_thread(partial(build_report, final["result"], analysis))
-        return StatsResult(report, id_, notes=notes, page=partial(_page, self._session.folder, id_, final["state"]))
+        report = await run_in_thread(partial(build_report, final["result"], analysis, final["incomplete"]))
+        return StatsResult(report, id_, page=partial(_page, self._session.folder, id_, final["state"]))
 
     async def _wait(self, id_: str) -> QuerySummary:
         clock = asyncio.get_running_loop().time

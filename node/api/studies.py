@@ -135,7 +135,7 @@ class Studies:
         omit: Sequence[str] = (),
         drop_incomplete: Sequence[str] = (),
         drop_undeclared: Sequence[str] = (),
-        trim_cohorts: bool = False,
+        trim_cohorts: bool | None = None,
     ) -> Outcome:
         """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
 
@@ -151,7 +151,7 @@ class Studies:
             omit: Columns that count as missing in every row.
             drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
             drop_undeclared: Columns whose rows with an undeclared level are dropped from the whole study.
-            trim_cohorts: Whether to exclude a few more rows from a cohort instead of vetoing it.
+            trim_cohorts: False vetoes a cohort that would isolate a few rows. By default, it loses a few more rows.
 
         Raises:
             DaemonRefused: The data doesn't fit the plan. The message lists each problem with its remedy.
@@ -199,6 +199,7 @@ class Studies:
         cuts: Sequence[str] = (),
         time_grids: Sequence[str] = (),
         exposures: Sequence[str] = (),
+        k: int | None = None,
     ) -> Outcome:
         """Propose a new version of a study, which replaces it once all owners have approved that.
 
@@ -219,6 +220,7 @@ class Studies:
             cuts: New cut points, each as `COLUMN=18,40,65` or `COLUMN=FROM:TO:STEP`.
             time_grids: New survival times, in the same form.
             exposures: Columns to permit in `offset(log(column))`.
+            k: The smallest number of rows that a result may describe, at least 3.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
@@ -234,7 +236,7 @@ class Studies:
         owners = tuple(org for org in base.owners if org not in without)
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
-        plan = amend(base.plan, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
+        plan = amend(base.plan, k=k, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
         notes: Sequence[str] = ()
         if data is not None:
             source = file_source(session.find_file(Path(data)))

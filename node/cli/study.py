@@ -1,7 +1,6 @@
 """`lepton study`: draft, propose, approve and amend statistical analysis plans."""
 
 import shlex
-import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
@@ -16,7 +15,6 @@ from node.cli.common import (
     Json,
     Yes,
     call_member,
-    interruptible,
     print_json,
     print_note,
     print_table,
@@ -119,8 +117,12 @@ def approve(
         list[str] | None, _repeated("COLUMN", "Drop the rows with an undeclared level in this column.")
     ] = None,
     trim_cohorts: Annotated[
-        bool, typer.Option("--trim-cohorts", help="Exclude a few more rows from a cohort instead of vetoing it.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--trim-cohorts/--no-trim-cohorts",
+            help="If a cohort would isolate a few rows, exclude a few more from it (the default), or veto it.",
+        ),
+    ] = None,
     read_as: ReadAs = None,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
@@ -149,9 +151,6 @@ def approve(
         details = await member.studies.get(study)
         if not (json or yes):
             await _print_plan(member, details)
-            if sys.stdin.isatty() and not trim_cohorts:
-                review = await member.studies.review(study, data, **options)
-                options["trim_cohorts"] = _offer_trimming(list(review["vetoes"]))
         outcome = await member.studies.approve(details["id"], data, **options)
         return outcome, await member.studies.get(details["id"])
 
@@ -181,6 +180,9 @@ def amend(
         list[str] | None, _repeated("COLUMN=POINTS", "Set the times at which survival curves may step.")
     ] = None,
     exposure: Annotated[list[str] | None, _repeated("COLUMN", "Permit offset(log(COLUMN)).")] = None,
+    k: Annotated[
+        int | None, typer.Option("--k", min=3, help="Set the smallest number of rows that a result may describe.")
+    ] = None,
     without: Annotated[list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn.")] = None,
     read_as: ReadAs = None,
     yes: Yes = False,
@@ -214,6 +216,7 @@ def amend(
             cuts=cuts or (),
             time_grids=time_grid or (),
             exposures=exposure or (),
+            k=k,
         ),
         yes=yes,
         json=json,
@@ -351,14 +354,6 @@ def _query_row(query: QuerySummary) -> tuple[str, ...]:
     elif query["awaited"]:
         outcome = f"waiting for {', '.join(query['awaited'])}"
     return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], query_text(query["query"]), outcome
-
-
-def _offer_trimming(vetoed: list[str]) -> bool:
-    if not vetoed:
-        return False
-    print_note(f"Your daemon would veto these cohorts, which single out a few of your rows: {', '.join(vetoed)}")
-    with interruptible():
-        return typer.confirm("Permit them by excluding a few more of your rows from each (--trim-cohorts)?", True)
 
 
 def _require_writable(out: Path, force: bool) -> None:

@@ -44,7 +44,7 @@ async def start_study(cluster: ProcessCluster, scenario: Scenario, shares: Seque
         proposed = _accepted(await client.submit(studies.CONTRACT, "propose", encode(terms)))
     await _until_height(cluster, proposed.height)
     factors = tuple(name for name, column in study.plan.columns.items() if isinstance(column, CategoricalColumn))
-    choices = Choices(drop_undeclared=factors, trim_cohorts=True).model_dump(mode="json")
+    choices = Choices(drop_undeclared=factors).model_dump(mode="json")
 
     async def approve(share: Share) -> Outcome:
         data = str(share.train.relative_to(cluster.folder(share.org)))

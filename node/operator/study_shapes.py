@@ -119,3 +119,5 @@ class QueryResult(TypedDict):
     query: dict[str, Any]
     sites: list[str]
     """With `plan` and `query`, the `Analysis` that the result belongs to."""
+    incomplete: list[str]
+    """The columns with missing values at any site."""

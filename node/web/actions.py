@@ -161,7 +161,7 @@ def _typed(value: Any, annotation: Any) -> Any:
     """Convert a field's text to the argument's type. Raises `ValueError`."""
     if annotation in (int, int | None):
         return int(value)
-    return value == "yes" if annotation is bool else value
+    return value == "yes" if annotation in (bool, bool | None) else value
 
 
 async def _fields(request: Request) -> list[tuple[str, str]]:

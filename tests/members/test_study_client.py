@@ -66,9 +66,9 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
         assert "lepton study" not in (await net.run("m1", "status")).output
         prompt = await net.run("m2", f"study approve {study[:8]} --data rows.csv")
         assert "add --yes" in str(prompt.exception)
-        for text in ("levels control, drug", "--trim-cohorts", "not differential privacy", "age, cholesterol"):
+        for text in ("levels control, drug", "--no-trim-cohorts", "not differential privacy", "age, cholesterol"):
             assert text in prompt.output
-        await net.synced(await net.owner.studies.approve(study[:8], "rows.csv"))
+        await net.synced(await net.owner.studies.approve(study[:8], "rows.csv", trim_cohorts=False))
 
         with pytest.raises(AnalyticsError, match=r"id you mean '?cholesterol"):
             await net.analyst.stats.table1(["cholestrol"])
@@ -83,6 +83,8 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
         result = await net.analyst.stats.histogram("age")
 
         assert (result.json["rows"], result.json["excluded"]) == (195, 5)
+        assert (result.json["trimmed"], result.json["dropped"]) == (True, False)
+        assert "excluded further rows" in result.html()
         assert (await net.owner.stats.result(result.id[:8])).json == result.json
         assert re.search(
             r"m1 .* histogram age --cohort complete_age .* done", (await net.run("m2", "study show")).output

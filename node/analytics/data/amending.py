@@ -40,8 +40,11 @@ def amend(
     cuts: Sequence[str] = (),
     time_grids: Sequence[str] = (),
     exposures: Sequence[str] = (),
+    k: int | None = None,
 ) -> Plan:
     """Apply the options of `lepton study amend`, as they were typed."""
+    if k is not None:
+        plan = parse_plan(plan.model_dump() | {"k": k})
     for name in numeric:
         plan = as_numeric(plan, name)
     for name, values in by_column("--level", "LEVEL", levels).items():
@@ -59,10 +62,7 @@ def amend(
 
 
 def with_cohort(plan: Plan, name: str | None, where: Sequence[str], complete: Sequence[str]) -> tuple[Plan, str]:
-    """Add a cohort, and return its name too. Without a name, an equal cohort is reused.
-
-    It comes right after `all`, so that a site prefers it to a similar cohort that no query has used.
-    """
+    """Add a cohort, and return its name too. Without a name, an equal cohort is reused."""
     columns = tuple(column for column in dict.fromkeys(complete) if column != SITE and plan.column(column))
     equal = [
         other
@@ -74,8 +74,7 @@ def with_cohort(plan: Plan, name: str | None, where: Sequence[str], complete: Se
     elif name in plan.cohorts and name not in equal:
         raise AnalyticsError(f"the study already has a different cohort {name!r}: choose another name")
     fields = plan.model_dump()
-    first = {ALL: fields["cohorts"][ALL]} if ALL in plan.cohorts else {}
-    fields["cohorts"] = first | {name: {"where": tuple(where), "complete": columns}} | fields["cohorts"]
+    fields["cohorts"].setdefault(name, {"where": tuple(where), "complete": columns})
     return parse_plan(fields), name
 
 

@@ -18,8 +18,8 @@ class Choices(Strict):
     """Rows with a missing value in any of these columns are dropped from the whole study."""
     drop_undeclared: tuple[str, ...] = ()
     """Rows with an undeclared level in any of these columns are dropped from the whole study."""
-    trim_cohorts: bool = False
-    """Whether to exclude a few more rows from a cohort instead of vetoing it."""
+    trim_cohorts: bool | None = None
+    """False vetoes a cohort that isolates a few rows. Otherwise it loses a few more. None keeps an earlier choice."""
 
 
 NO_CHOICES = Choices()
@@ -31,7 +31,7 @@ def parse_choices(
     omit: Sequence[str] = (),
     drop_incomplete: Sequence[str] = (),
     drop_undeclared: Sequence[str] = (),
-    trim_cohorts: bool = False,
+    trim_cohorts: bool | None = None,
 ) -> Choices:
     """Parse the options' values. Raises `AnalyticsError`."""
     return Choices(

@@ -336,7 +336,7 @@ def _is_time(name: str) -> bool:
 
 
 def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:
-    """Cohorts that give most models exactly their complete cases. Earlier ones win if a site must veto one of two."""
+    """Cohorts that give most models exactly their complete cases."""
     missing = {name: entry.missing_rows for name, entry in entries.items() if entry.column is not None}
     incomplete = [name for name in missing if missing[name]]
     # Other sites may lack values that this one has, most often measurements.

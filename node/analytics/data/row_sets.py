@@ -3,6 +3,7 @@
 import hashlib
 import zlib
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
@@ -14,6 +15,17 @@ RowSet: TypeAlias = int
 """Bit i is set if the set has row i."""
 
 _DIGEST_BYTES = 16
+_HEADER_BYTES = _DIGEST_BYTES + 4
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """The rows that queries use for a cohort, in studies with this k."""
+
+    cohort: bytes
+    """The digest of the untrimmed rows."""
+    k: int
+    rows: RowSet
 
 
 def from_mask(mask: NDArray[np.bool_]) -> RowSet:
@@ -31,14 +43,8 @@ def is_small(rows: RowSet, k: int) -> bool:
     return 0 < rows.bit_count() < k
 
 
-def small_difference(first: RowSet, second: RowSet, k: int) -> int:
-    """The number of rows that only one of the sets has, if that is 1 to k - 1 for either; otherwise 0."""
-    both = first & second
-    return next((only.bit_count() for only in (first ^ both, second ^ both) if is_small(only, k)), 0)
-
-
 def trimmed(rows: RowSet, others: Iterable[RowSet], k: int) -> RowSet:
-    """Remove rows until the set is not small, and has no small difference from any other. The empty set qualifies."""
+    """Remove rows until neither the set nor its difference from any other, in either direction, is small."""
     others = list(others)
     while True:
         before = rows
@@ -58,15 +64,16 @@ def digest(rows: RowSet) -> bytes:
     return hashlib.sha256(_to_bytes(rows)).digest()[:_DIGEST_BYTES]
 
 
-def encode_record(untrimmed: RowSet, rows: RowSet) -> bytes:
+def encode_record(record: Record) -> bytes:
     """The stored form of a cohort: at most about one bit for each row of the file."""
-    return digest(untrimmed) + zlib.compress(_to_bytes(rows))
+    return record.cohort + record.k.to_bytes(4, "little") + zlib.compress(_to_bytes(record.rows))
 
 
-def decode_record(record: bytes) -> tuple[bytes, RowSet]:
-    """The digest of the untrimmed cohort, and the rows that were used."""
+def decode_record(stored: bytes) -> Record:
+    """Raises `AnalyticsError` if the record is damaged."""
+    k = int.from_bytes(stored[_DIGEST_BYTES:_HEADER_BYTES], "little")
     try:
-        return record[:_DIGEST_BYTES], int.from_bytes(zlib.decompress(record[_DIGEST_BYTES:]), "little")
+        return Record(stored[:_DIGEST_BYTES], k, int.from_bytes(zlib.decompress(stored[_HEADER_BYTES:]), "little"))
     except zlib.error as error:
         raise AnalyticsError("the record of earlier cohorts is damaged: restore the folder from a backup") from error
 

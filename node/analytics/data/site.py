@@ -1,19 +1,21 @@
 """A site's rows in a study, and the checks of its cohorts.
 
-A site vetoes a cohort if it or its complement has 1 to k - 1 rows, or if it differs by that many, in either direction,
-from an earlier cohort of the plan or from one that a query has used on the same data.
+A cohort isolates rows if it or its complement has 1 to k - 1 rows, or if it differs by that many, in either direction,
+from one that a query has used on the same data. The site then trims it, or vetoes it if its owner prefers that.
+A cohort's rows are decided at its first use and never change, so cohorts that nobody queries cost no rows.
 """
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
+from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_rows
 from node.analytics.data.reading import SiteRows, read_rows, rows_text
-from node.analytics.data.row_sets import RowSet, from_mask, is_small, small_difference
+from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.names import listed
@@ -27,21 +29,25 @@ MASKED_SITES_MIN = 3
 
 
 @dataclass(frozen=True, slots=True)
-class _Veto:
-    rule: Rule
-    reason: str
-    """For the owner only: it has a count below k."""
+class Selection:
+    """A query's rows and columns."""
+
+    frame: Frame
+    record: bytes
+    """Add it to the history before the query's first round, and before another query selects its rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A site's checked rows. A `history` holds the `record` of each cohort that a query has used on the same data."""
+    """A site's checked rows. A `history` holds the record of each cohort that a query has used on the same data."""
 
     plan: Plan
     frame: Frame
-    cohorts: Mapping[str, tuple[RowSet, RowSet]]
-    """The rows of each permitted cohort, before and after trimming."""
+    choices: Choices
+    kept: RowSet
+    """The rows that the owner did not drop."""
     vetoes: Mapping[str, Rule]
+    """The cohorts that the next query could not use when the site was checked."""
     incomplete: tuple[str, ...]
     """The columns with missing values in the rows that were not dropped."""
     notes: tuple[str, ...]
@@ -52,26 +58,23 @@ class Site:
         """The number of rows in the file."""
         return self.frame.rows
 
-    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = ()) -> Frame:
+    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = ()) -> Selection:
         """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
-        rows = self._rows(query.cohort)[1]
-        # Another study may have used the same data since this one was checked.
-        if any(small_difference(rows, row_sets.decode_record(record)[1], self.plan.k) for record in history):
-            raise self._blocked(query.cohort, Rule.COHORT_DIFFERENCE)
-        return select_rows(self.plan, query, self.frame, row_sets.to_mask(rows, self.rows), site)
-
-    def record(self, cohort: str) -> bytes:
-        """What to add to the history before a query uses this cohort."""
-        return row_sets.encode_record(*self._rows(cohort))
-
-    def _rows(self, cohort: str) -> tuple[RowSet, RowSet]:
-        self.plan.cohort(cohort)
-        if cohort in self.vetoes:
-            raise self._blocked(cohort, self.vetoes[cohort])
-        return self.cohorts[cohort]
-
-    def _blocked(self, cohort: str, rule: Rule) -> Blocked:
-        return Blocked(rule, f"cohort {cohort!r} isolates fewer than {self.plan.k} rows: approve with --trim-cohorts")
+        plan, name = self.plan, query.cohort
+        declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
+        rows = _permitted_rows(declared, self.kept, _decode(history), plan.k)
+        if rows != declared and self.choices.trim_cohorts is False:
+            raise Blocked(
+                _veto(declared, self.kept, plan.k)[0],
+                f"cohort {name!r} isolates fewer than {plan.k} rows: approve with --trim-cohorts",
+            )
+        frame = select_rows(plan, query, self.frame, row_sets.to_mask(rows, self.rows), site)
+        # Whether a dropped row is in the cohort must not matter: a series of filters would reveal its values.
+        has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & {*self.choices.omit})
+        return Selection(
+            replace(frame, is_trimmed=rows != declared, has_dropped=has_dropped),
+            row_sets.encode_record(Record(row_sets.digest(declared), plan.k, rows)),
+        )
 
 
 def open_site(
@@ -95,58 +98,73 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {plan.k}: "
             "use more data, or drop fewer rows"
         )
-    records = [row_sets.decode_record(record) for record in sorted(history)]
-    used = [rows for _, rows in records]
+    records = _decode(history)
     declared = {name: from_mask(cohort_mask(plan, name, frame)) & kept for name in plan.cohorts}
-    vetoes = _vetoes(declared, kept, used, plan.k)
-    cohorts = {name: (rows, rows) for name, rows in declared.items() if name not in vetoes}
+    losses = _losses(declared, kept, records, plan.k)
     missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
     notes = [*table.notes, *_column_notes(table, missing, plan.k)]
     if dropped := frame.rows - kept.bit_count():
-        notes.append(f"dropped {rows_text(dropped)} from the whole study; results count them as excluded")
-    if choices.trim_cohorts:
-        for name in vetoes:
-            # A cohort keeps the rows that it was first used with, so that a restart cannot change a running query.
-            start = dict(records).get(row_sets.digest(declared[name]), declared[name]) & declared[name]
-            start = next((rows for before, rows in cohorts.values() if before == declared[name]), start)
-            others = [kept, *used, *(rows for _, rows in cohorts.values())]
-            cohorts[name] = (declared[name], row_sets.trimmed(start, others, plan.k))
-            lost = (declared[name] ^ cohorts[name][1]).bit_count()
-            notes.append(f"trimmed {rows_text(lost)} from cohort {name!r}; its results count them as excluded")
-        vetoes = {}
-    notes += [f"cohort {name!r} is vetoed here: {veto.reason}" for name, veto in vetoes.items()]
-    if vetoes:
-        notes += _remedies(declared, kept, used, missing, plan.k)
+        notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
+    vetoes = {}
+    if choices.trim_cohorts is False:
+        for name in losses:
+            vetoes[name], reason = _veto(declared[name], kept, plan.k)
+            notes.append(f"cohort {name!r} is vetoed here: {reason}")
+        notes += _remedies(declared, kept, records, missing, plan.k) if losses else []
+    else:
+        notes.append(_trimming_note(losses, plan.k))
     if owners < MASKED_SITES_MIN:
         notes.append(
             "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
             "so the cell rules also apply to its own rows"
         )
-    rules = {name: veto.rule for name, veto in vetoes.items()}
-    return Site(plan, frame, cohorts, rules, tuple(name for name, rows in missing.items() if rows), tuple(notes))
+    incomplete = tuple(name for name, rows in missing.items() if rows)
+    return Site(plan, frame, choices, kept, vetoes, incomplete, tuple(notes))
 
 
-def _vetoes(declared: Mapping[str, RowSet], kept: RowSet, used: Collection[RowSet], k: int) -> dict[str, _Veto]:
-    earlier = dict.fromkeys(used, "a cohort that an earlier query used")
-    vetoes = {}
-    for name, rows in declared.items():
-        rows &= kept
-        if is_small(rows, k):
-            vetoes[name] = _Veto(Rule.COHORT_SIZE, f"it has only {rows_text(rows.bit_count())}")
-        elif is_small(kept ^ rows, k):
-            vetoes[name] = _Veto(Rule.COHORT_SIZE, f"it excludes only {rows_text((kept ^ rows).bit_count())}")
-        elif conflicts := [
-            (count, label) for other, label in earlier.items() if (count := small_difference(rows, other, k))
-        ]:
-            count, label = conflicts[0]
-            vetoes[name] = _Veto(Rule.COHORT_DIFFERENCE, f"comparing it with {label} would isolate {rows_text(count)}")
-        else:
-            earlier.setdefault(rows, repr(name))
-    return vetoes
+def _decode(history: Collection[bytes]) -> list[Record]:
+    return [row_sets.decode_record(record) for record in sorted(history)]
+
+
+def _permitted_rows(declared: RowSet, kept: RowSet, records: Sequence[Record], k: int) -> RowSet:
+    """The rows of a cohort that a query may use. Once they are recorded, later records cannot change them."""
+    digest = row_sets.digest(declared)
+    earlier = {record.k: record.rows for record in records if record.cohort == digest}
+    if k in earlier:
+        return earlier[k]
+    start = min(earlier.values(), key=int.bit_count, default=declared)
+    return row_sets.trimmed(start, [kept, *(record.rows for record in records)], k)
+
+
+def _losses(declared: Mapping[str, RowSet], kept: RowSet, records: Sequence[Record], k: int) -> dict[str, int]:
+    """The cohorts that would be trimmed if the next query used them, with the number of rows lost."""
+    losses = {
+        rows: (rows & kept & ~_permitted_rows(rows & kept, kept, records, k)).bit_count()
+        for rows in set(declared.values())
+    }
+    return {name: losses[rows] for name, rows in declared.items() if losses[rows]}
+
+
+def _veto(declared: RowSet, kept: RowSet, k: int) -> tuple[Rule, str]:
+    """Why a cohort cannot be used whole. The reason is for the owner only: it has a count below k."""
+    if is_small(declared, k):
+        return Rule.COHORT_SIZE, f"it has only {rows_text(declared.bit_count())}"
+    if is_small(kept ^ declared, k):
+        return Rule.COHORT_SIZE, f"it excludes only {rows_text((kept ^ declared).bit_count())}"
+    return Rule.COHORT_DIFFERENCE, f"it differs by fewer than {k} rows from a cohort that an earlier query used"
+
+
+def _trimming_note(losses: Mapping[str, int], k: int) -> str:
+    now = ", ".join(f"{name!r} loses {rows_text(rows)}" for name, rows in losses.items())
+    return (
+        f"a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
+        f"rows, and its results warn that some site trimmed it. So far, {now or 'none does'}. To veto such cohorts "
+        "instead, pass --no-trim-cohorts"
+    )
 
 
 def _remedies(
-    declared: Mapping[str, RowSet], kept: RowSet, used: Collection[RowSet], missing: Mapping[str, RowSet], k: int
+    declared: Mapping[str, RowSet], kept: RowSet, records: Sequence[Record], missing: Mapping[str, RowSet], k: int
 ) -> list[str]:
     """The options that clear vetoes. The drops are minimal: each is needed, and together they veto nothing new."""
 
@@ -157,7 +175,7 @@ def _remedies(
         return rows
 
     def vetoed(columns: Collection[str]) -> set[str]:
-        return set(_vetoes(declared, after(columns), used, k))
+        return set(_losses(declared, after(columns), records, k))
 
     before = vetoed(())
     few = sorted((name for name in missing if is_small(missing[name], k)), key=lambda name: missing[name].bit_count())

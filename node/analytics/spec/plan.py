@@ -30,6 +30,7 @@ CODES_MAX = 16
 COHORTS_MAX = 128
 CONDITIONS_MAX = 16
 K_DEFAULT = 5
+K_MIN = 3
 K_MAX = 1_000
 MAGNITUDE_MAX = 1e15
 
@@ -105,7 +106,7 @@ class Cohort(Strict):
 class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
-    k: int = Field(default=K_DEFAULT, ge=3, le=K_MAX, strict=True)
+    k: int = Field(default=K_DEFAULT, ge=K_MIN, le=K_MAX, strict=True)
     """The smallest number of rows that a result may describe."""
     per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""

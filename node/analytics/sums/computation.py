@@ -41,6 +41,7 @@ MASKING_SITES_MIN: Final = 3
 _VETO_ROUNDS_MAX: Final = 2
 _VETO_SIZE: Final = Size(counts=1, flags=len(Rule))
 _ENVELOPE_COUNTS: Final = 2
+_ENVELOPE_FLAGS: Final = 2
 _INCONSISTENT: Final = Withheld(
     INCONSISTENT,
     "The sites' sums contradict each other, so a participant sent false ones. Run the query again; "
@@ -101,10 +102,6 @@ class Computation:
     def outcome(self, state: State) -> Outcome | None:
         """How the query ended, or None if it needs another sum."""
         return None if isinstance(state, Transcript) else state
-
-    def is_veto_round(self, state: State) -> bool:
-        """Whether the next sum has only vetoes, and so reveals nothing of the cohort's rows."""
-        return isinstance(self._pending(state), _Vetoes)
 
     def contribute(
         self, state: State, frame: Frame | None, secret: bytes | None, *, veto: Rule | None = None
@@ -213,7 +210,8 @@ class Computation:
         rows, excluded = totals.counts[-_ENVELOPE_COUNTS:].tolist()
         if rows < sites * analysis.k:
             raise InconsistentSumsError
-        totals = replace(totals, counts=totals.counts[:-_ENVELOPE_COUNTS])
+        trimmed, dropped = totals.flags[-_ENVELOPE_FLAGS:].tolist()
+        totals = replace(totals, counts=totals.counts[:-_ENVELOPE_COUNTS], flags=totals.flags[:-_ENVELOPE_FLAGS])
         while result is None:
             try:
                 step = steps.send(totals)
@@ -223,7 +221,7 @@ class Computation:
                 totals = yield step
         query = analysis.query
         envelope = {"kind": query.kind, "rows": rows, "excluded": excluded, "sites": list(analysis.sites)}
-        return {**envelope, "cohort": query.cohort, **result}
+        return {**envelope, "cohort": query.cohort, "trimmed": trimmed, "dropped": dropped, **result}
 
     def _sites_with_rows(self, totals: Totals) -> int:
         sites = int(totals.counts[0])
@@ -237,17 +235,20 @@ class Computation:
 
 
 def _with_envelope(size: Size) -> Size:
-    return replace(size, counts=size.counts + _ENVELOPE_COUNTS)
+    return replace(size, counts=size.counts + _ENVELOPE_COUNTS, flags=size.flags + _ENVELOPE_FLAGS)
 
 
 def _add_envelope(step: Sum) -> Sum:
-    """Count the rows along with the procedure's first sum, which saves a round."""
+    """Count the rows, and flag further exclusions, along with the procedure's first sum, which saves a round."""
 
     def local(frame: Frame) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
         counts, reals = step.local(frame)
         return np.append(np.asarray(counts, np.float64), [frame.rows, frame.excluded]), np.asarray(reals, np.float64)
 
-    return replace(step, size=_with_envelope(step.size), local=local)
+    def flags(frame: Frame) -> NDArray[np.float64]:
+        return np.append(np.asarray(step.flags(frame), np.float64), [frame.is_trimmed, frame.has_dropped])
+
+    return Sum(_with_envelope(step.size), local, flags)
 
 
 def _word_count(size: Size) -> int:

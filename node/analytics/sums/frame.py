@@ -20,6 +20,10 @@ class Frame:
     """The categorical columns and `site`, as indices into their levels, with `MISSING_CODE` for a missing value."""
     excluded: int = 0
     """The site's other rows: those outside the cohort, and those that its owner dropped from the study."""
+    is_trimmed: bool = False
+    """Whether the site left out some of the cohort's rows, so that the cohort isolates none."""
+    has_dropped: bool = False
+    """Whether the owner dropped any rows from the study, or omitted a column that the cohort needs."""
 
     def present(self, column: str) -> NDArray[np.bool_]:
         """Which rows have a value in the column."""

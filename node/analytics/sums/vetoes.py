@@ -7,11 +7,12 @@ from node.analytics.sums.procedure import Procedure
 _ADVICE = {
     Rule.COHORT_SIZE: (
         "Cohort {cohort} is empty, or it includes or excludes fewer than {k} of a site's rows. Choose another with "
-        "--cohort, or run `lepton study amend` and ask the owners to approve that with --trim-cohorts."
+        "--cohort. If an owner has turned trimming off, it can approve a `lepton study amend` with --trim-cohorts."
     ),
     Rule.COHORT_DIFFERENCE: (
-        "At one or more sites, cohort {cohort} differs from an earlier cohort by fewer than {k} rows. "
-        "Use that one, or run `lepton study amend` and ask the owners to approve that with --trim-cohorts."
+        "At one or more sites, cohort {cohort} differs from an earlier cohort by fewer than {k} rows, and the owner "
+        "has turned trimming off. Use that cohort, or have the owners approve a `lepton study amend` with "
+        "--trim-cohorts."
     ),
     Rule.MISSING: (
         "Cohort {cohort} has missing values in a column that this query needs complete ({columns}). "

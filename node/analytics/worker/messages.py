@@ -53,7 +53,7 @@ class Contribute(Strict):
 
 
 class Contributed(Strict):
-    """Parts: the words as little-endian int32, and the cohort's record, which is empty in a veto round."""
+    """Parts: the words as little-endian int32, and the cohort's record, which is empty if the site vetoes it."""
 
     veto: Rule | None = None
     """The rule by which the site must leave the query. There are no parts then."""

@@ -61,7 +61,7 @@ class Worker:
         self, request: Contribute, plan: bytes, recipe: bytes, file: bytes, secret: bytes, *history: bytes
     ) -> Reply:
         site = self._site(request.table, plan, history)
-        # The history only grows. Another query may have added a cohort that conflicts with this one.
+        # The history only grows. Until it has this cohort, another query may add one that changes its rows.
         key = (request.query, len(history))
         if key not in self._selections:
             if len(self._selections) >= SELECTIONS_KEPT_MAX:
@@ -74,8 +74,7 @@ class Worker:
             words = selection.computation.contribute(state, selection.frame, secret, veto=selection.veto)
         except Blocked as blocked:
             return Contributed(veto=blocked.rule), ()
-        record = b"" if selection.computation.is_veto_round(state) else selection.record
-        return Contributed(), (words.astype("<i4").tobytes(), record)
+        return Contributed(), (words.astype("<i4").tobytes(), selection.record)
 
     def _site(self, table: Table, plan: bytes, history: Sequence[bytes]) -> Site:
         key = table.model_copy(update={"path": ""})
@@ -93,10 +92,10 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
     query = decode_recipe(recipe)
     computation = computation_for(Analysis(site.plan, query, request.sites), own_cells=request.own_cells)
     try:
-        frame = site.select(query, request.sites.index(request.site), history)
+        selected = site.select(query, request.sites.index(request.site), history)
     except Blocked as blocked:
         return _Selection(computation, veto=blocked.rule)
-    return _Selection(computation, frame, site.record(query.cohort))
+    return _Selection(computation, selected.frame, selected.record)
 
 
 def main() -> None:

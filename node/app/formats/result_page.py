@@ -144,7 +144,7 @@ def _render(genesis: Genesis, embedded: Embedded, proof: str, verify: Verifier) 
     sites = record.study.terms.owners
     if outcome.result.get("sites") != list(sites):
         raise Untrusted("the result names other sites than the study's data owners")
-    report = build_report(outcome.result, Analysis(decode_plan(record.plan), query, sites))
+    report = build_report(outcome.result, Analysis(decode_plan(record.plan), query, sites), record.incomplete)
     footer = join(_provenance(genesis, embedded, record, asked), Markup(RESULT.element(FORMAT, proof)))
     return record, report, as_page(report, footer)
 

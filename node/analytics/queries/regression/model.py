@@ -16,7 +16,7 @@ from node.analytics.queries.regression.newton import BASIS_ROUNDS_MAX, ITERATION
 from node.analytics.queries.rules import is_small
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import is_factor
-from node.analytics.spec.plan import SITE
+from node.analytics.spec.plan import K_MIN, SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Variable
 from node.analytics.sums.computation import MASKING_SITES_MIN
@@ -89,10 +89,17 @@ class ModelProcedure(Procedure):
                 "may have extreme values. Remove such a term, or use log() or sqrt() of a skewed column."
             )
         if rule in (Rule.CELL_SIZE, Rule.PARAMETERS) and SITE in self._model.columns:
+            k = self.analysis.k
+            remedies = [
+                *([f"run `lepton study amend --k {K_MIN}`, if the owners accept that"] if k > K_MIN else []),
+                "remove a factor that is rare at some site",
+                "use a cohort without its rare levels",
+            ]
             return (
-                f"With `site` in the model, every site needs {self.analysis.k} rows, or none, in each outcome class "
-                "and each level of a factor, and three rows per parameter. Remove site or the factors with rare "
-                "levels, or use a cohort without those levels."
+                f"With `site` in the model, every site needs {k} rows, or none, in each outcome class and each level "
+                f"of a factor, and three rows per parameter. To keep the adjustment for site, {'; or '.join(remedies)}."
+                " The last two don't help if the outcome itself is rare at a site. Without `site`, only the pooled "
+                "rows count."
             )
         return ""
 

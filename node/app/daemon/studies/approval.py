@@ -233,6 +233,6 @@ def _merged(earlier: Choices, added: Choices, plan: Plan) -> Choices:
                 fields[name][column] = tuple(dict.fromkeys([*value[column], *fields[name].get(column, ())]))
         elif isinstance(value, tuple):
             fields[name] = tuple(dict.fromkeys([*filter(plan.columns.__contains__, value), *fields[name]]))
-        else:
-            fields[name] = fields[name] or value
+        elif fields[name] is None:
+            fields[name] = value
     return Choices.model_validate(fields)

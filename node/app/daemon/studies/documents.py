@@ -113,4 +113,5 @@ def query_result(study: StudyView, query: JobView, file: bytes) -> QueryResult:
         "plan": plan_of(study).model_dump(mode="json"),
         "query": decode_recipe(query.terms.recipe).model_dump(mode="json"),
         "sites": list(study.terms.owners),
+        "incomplete": sorted({name for approval in study.approvals for name in approval.incomplete}),
     }

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from node.analytics.data.amending import amend, fit_to_data, only_columns, with_complete_cases
-from node.analytics.data.cohort_choice import CohortChoice, choose_cohort
+from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.data.drafting import draft_plan, local_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.data.values import in_r_order
@@ -104,8 +104,8 @@ def test_drafted_cohorts_are_exact_for_columns_missing_here_or_at_another_site()
     source = table({"age": AGES, "a": [None, *AGES[1:]], "b": [*AGES[1:], None], "c": AGES})
     plan = draft_plan(source).plan
 
-    assert choose_cohort(plan, ["age", "a", "b"], {"a", "b", "c"}) == CohortChoice("complete_a_b")
-    assert choose_cohort(plan, ["age", "c"], {"a", "b", "c"}) == CohortChoice("complete_c")
+    assert choose_cohort(plan, ["age", "a", "b"], {"a", "b", "c"}) == "complete_a_b"
+    assert choose_cohort(plan, ["age", "c"], {"a", "b", "c"}) == "complete_c"
 
 
 def test_local_plan_keeps_every_level_value_and_time():

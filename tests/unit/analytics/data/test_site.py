@@ -6,8 +6,9 @@ from itertools import combinations
 import pytest
 
 from node.analytics.data import row_sets
+from node.analytics.data.amending import amend
 from node.analytics.data.choices import Choices
-from node.analytics.data.cohort_choice import choose_cohort
+from node.analytics.data.cohort_choice import choose_cohort, unneeded_columns
 from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.descriptive import Count, Histogram
@@ -23,7 +24,11 @@ SOURCE = table(
         "sex": [None if row >= 30 else "FM"[row % 2] for row in ROWS],
     }
 )
-TRIM = Choices(trim_cohorts=True)
+VETO = Choices(trim_cohorts=False)
+
+
+def record(plan, cohort, history=()):
+    return open_site(SOURCE, plan).select(Count(cohort=cohort), history=history).record
 
 
 def where(*conditions):
@@ -43,7 +48,7 @@ def where(*conditions):
 def test_missing_value_fails_a_condition(conditions, rows):
     site = open_site(SOURCE, plan_of(COLUMNS, c=where(*conditions)))
 
-    frame = site.select(Count(cohort="c"), site=2)
+    frame = site.select(Count(cohort="c"), site=2).frame
 
     assert (frame.rows, frame.excluded, frame.codes["site"].tolist()) == (rows, 40 - rows, [2] * rows)
 
@@ -62,13 +67,15 @@ def test_missing_value_fails_a_condition(conditions, rows):
     ],
 )
 def test_later_cohort_is_vetoed_if_it_isolates_few_rows(second, rule):
-    site = open_site(SOURCE, plan_of(COLUMNS, first=where("age >= 40"), second=second))
+    plan = plan_of(COLUMNS, first=where("age >= 40"), second=second)
+
+    site = open_site(SOURCE, plan, VETO, [record(plan, "first")])
 
     assert site.vetoes == ({"second": rule} if rule else {})
 
 
 def test_veto_names_the_rule_without_a_count():
-    site = open_site(SOURCE, plan_of(COLUMNS, c={"complete": ["bp"]}))
+    site = open_site(SOURCE, plan_of(COLUMNS, c={"complete": ["bp"]}), VETO)
 
     with pytest.raises(Blocked, match=r"fewer than 5 rows.*--trim-cohorts") as raised:
         site.select(Count(cohort="c"))
@@ -82,45 +89,77 @@ def test_incomplete_column_blocks_a_query():
 
 
 def test_used_cohort_of_another_study_counts_at_approval_and_at_query_time():
-    history = [open_site(SOURCE, plan_of(COLUMNS, c=where("age >= 40"))).record("c")]
+    history = [record(plan_of(COLUMNS, c=where("age >= 40")), "c")]
     plan = plan_of(COLUMNS, c=where("age > 40"))
 
-    assert open_site(SOURCE, plan, history=history).vetoes == {"c": Rule.COHORT_DIFFERENCE}
+    assert open_site(SOURCE, plan, VETO, history).vetoes == {"c": Rule.COHORT_DIFFERENCE}
     with pytest.raises(Blocked):
-        open_site(SOURCE, plan).select(Count(cohort="c"), history=history)
+        open_site(SOURCE, plan, VETO).select(Count(cohort="c"), history=history)
+    assert open_site(SOURCE, plan).select(Count(cohort="c"), history=history).frame.rows == 15
 
 
 def test_suggested_drop_clears_the_veto():
     plan = plan_of(COLUMNS, c={"complete": ["bp"]})
-    assert open_site(SOURCE, plan).notes[-1].endswith("dropping 1 row from the whole study, pass --drop-incomplete bp")
+    assert open_site(SOURCE, plan, VETO).notes[-1].endswith("1 row from the whole study, pass --drop-incomplete bp")
 
-    site = open_site(SOURCE, plan, Choices(drop_incomplete=("bp",)))
+    site = open_site(SOURCE, plan, Choices(drop_incomplete=("bp",), trim_cohorts=False))
 
     assert (site.vetoes, site.rows, site.incomplete) == ({}, 40, ("chol", "sex"))
-    assert site.select(Count()).excluded == 1
+    assert site.select(Count()).frame.excluded == 1
 
 
 def test_drop_is_not_suggested_once_all_rows_were_queried():
     plan = plan_of(COLUMNS, c={"complete": ["bp"]})
-    history = [open_site(SOURCE, plan).record("all")]
+    history, drop = [record(plan, "all")], Choices(drop_incomplete=("bp",), trim_cohorts=False)
 
-    assert not any("--drop-incomplete" in note for note in open_site(SOURCE, plan, history=history).notes)
-    assert open_site(SOURCE, plan, Choices(drop_incomplete=("bp",)), history).vetoes["all"] is Rule.COHORT_DIFFERENCE
+    assert not any("--drop-incomplete" in note for note in open_site(SOURCE, plan, VETO, history).notes)
+    assert open_site(SOURCE, plan, drop, history).vetoes["all"] is Rule.COHORT_DIFFERENCE
 
 
-def test_trimming_changes_only_vetoed_cohorts():
+def test_isolating_cohorts_are_trimmed_by_default():
     plan = plan_of(COLUMNS, c={"complete": ["bp"]}, few=where("age < 22"))
 
-    site = open_site(SOURCE, plan, TRIM)
+    site = open_site(SOURCE, plan)
 
-    assert [site.select(Count(cohort=name)).rows for name in plan.cohorts] == [40, 35, 0]
+    frames = [site.select(Count(cohort=name)).frame for name in plan.cohorts]
+    assert [(frame.rows, frame.is_trimmed) for frame in frames] == [(40, False), (35, True), (0, True)]
+    assert "'c' loses 4 rows, 'few' loses 2 rows" in site.notes[-1]
 
 
-def test_trimmed_cohort_keeps_its_rows_in_an_amendment():
-    record = open_site(SOURCE, plan_of(COLUMNS, c={"complete": ["bp"]}), TRIM).record("c")
-    amended = plan_of(COLUMNS, new=where("age != 59"), other=where("age >= 27"), c={"complete": ["bp"]})
+def test_unused_cohort_costs_no_rows():
+    site = open_site(SOURCE, plan_of(COLUMNS, unused=where("age >= 40"), c=where("age > 40")))
 
-    assert open_site(SOURCE, amended, TRIM, [record]).record("c") == record
+    frame = site.select(Count(cohort="c")).frame
+
+    assert (frame.rows, frame.is_trimmed) == (19, False)
+
+
+def test_dropped_flag_does_not_reveal_whether_the_row_matches_a_filter():
+    plan = plan_of(COLUMNS, young=where("age < 35"), old=where("age >= 35"))
+    site = open_site(SOURCE, plan, Choices(drop_incomplete=("bp",)))
+
+    assert all(site.select(Count(cohort=name)).frame.has_dropped for name in plan.cohorts)
+
+
+def test_omitted_column_flags_the_cohorts_that_need_it():
+    site = open_site(SOURCE, plan_of(COLUMNS, c={"complete": ["chol"]}), Choices(omit=("chol",)))
+
+    assert [site.select(Count(cohort=name)).frame.has_dropped for name in ("all", "c")] == [False, True]
+
+
+def test_used_cohort_keeps_its_rows_whatever_is_used_later():
+    plan = plan_of(COLUMNS, c={"complete": ["bp"]}, **{f"from{age}": where(f"age >= {age}") for age in range(21, 30)})
+    plans, history = [plan, amend(plan, k=3), amend(plan, k=8)], []
+    uses = [(open_site(SOURCE, each), Count(cohort=name)) for each in plans for name in each.cohorts]
+    random.Random(0).shuffle(uses)
+
+    for site, query in uses:
+        history.append(site.select(query, history=history).record)
+
+    assert [site.select(query, history=history).record for site, query in uses] == history
+    for earlier, later in combinations(map(row_sets.decode_record, history), 2):
+        for only in (earlier.rows & ~later.rows, later.rows & ~earlier.rows):
+            assert not 0 < only.bit_count() < min(earlier.k, later.k)
 
 
 def test_trimmed_sets_never_differ_by_few_rows():
@@ -170,12 +209,13 @@ CHOICES = plan_of(
     ],
 )
 def test_cohort_with_the_fewest_exclusions_is_chosen(columns, requested, name):
-    choice = choose_cohort(CHOICES, columns, {"bp", "chol", "sex"}, requested)
-
-    assert (choice.name, choice.note) == (name, "")
+    assert choose_cohort(CHOICES, columns, {"bp", "chol", "sex"}, requested) == name
 
 
 def test_inexact_or_absent_cohort_names_the_amendment():
-    assert choose_cohort(CHOICES, ["bp"], {"bp", "chol"}).note.endswith("lepton study amend --complete bp")
+    incomplete = {"bp", "chol"}
+    assert unneeded_columns(CHOICES, "both", ["bp"], incomplete) == (("chol",), "run: lepton study amend --complete bp")
+    assert unneeded_columns(CHOICES, "both", ["chol"], incomplete) == (("bp",), "pass --cohort chol")
+    assert unneeded_columns(CHOICES, "old_chol", ["chol"], incomplete)[0] == ()
     with pytest.raises(AnalyticsError, match=r"lepton study amend --where 'age >= 65' --complete bp$"):
         choose_cohort(CHOICES, ["bp"], {"bp"}, "old")

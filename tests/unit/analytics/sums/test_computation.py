@@ -49,7 +49,22 @@ def test_count_takes_two_rounds_for_any_number_of_rows():
     assert len(run.files) == 2
     assert read_outcome(run.files[-1]) == Answered(
         {"kind": "count", "rows": 902_097_157, "excluded": 21, "sites": ["a", "b", "c"], "cohort": "all"}
+        | {"trimmed": False, "dropped": False}
     )
+
+
+@pytest.mark.parametrize(("field", "key"), [("is_trimmed", "trimmed"), ("has_dropped", "dropped")])
+def test_further_exclusions_are_reported_without_the_site_or_another_round(field, key):
+    def run(*flags):
+        return run_federated(COUNT, [Frame(9, {}, {}, **{field: flag}) for flag in flags])
+
+    one, two = run(True, False, False), run(False, True, True)
+
+    assert (one.files, len(one.files)) == (two.files, 2)
+    assert [name for name in ("trimmed", "dropped") if one.outcome.result[name]] == [key]
+    (warning,) = build_report(one.outcome.result, COUNT).json["warnings"]
+    assert "At least one site excluded further rows" in warning
+    assert not build_report(run(False, False, False).outcome.result, COUNT).warnings
 
 
 def test_a_veto_shows_neither_the_site_nor_their_number():
