@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 
 SCORED = {"cohorts": {"all": {}, "scored": {"complete": ("score",)}}}
 DROP = {"drop_incomplete": ["score"]}
+VETO = {"trim_cohorts": False}
 
 
 async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
@@ -24,7 +25,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
         study, m1 = await net.propose(SCORED), net.calls("m1")
         write_rows(net.cluster["m1"], [(30, 1, "X", 0), *rows_of("m1")], "other.csv")
 
-        review = await m1.review(study, StudyOptions("rows.csv"))
+        review = await m1.review(study, StudyOptions("rows.csv", choices=VETO))
         dropped = await m1.review(study, StudyOptions("rows.csv", choices=DROP))
         (problem,) = (await m1.review(study, StudyOptions("other.csv")))["problems"]
 
@@ -51,7 +52,8 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
 
 async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts_constrain_it():
     async with study_cluster(1, analyst=False) as net:
-        first = await net.start(SCORED)
+        first = await net.propose(SCORED)
+        await net.approve("m1", "rows.csv", choices=VETO)
         vetoed = await net.run(Count(cohort="scored"))
         second = await net.propose(SCORED, amends=first)
         await net.approve("m1", "", choices=DROP)
@@ -64,7 +66,7 @@ async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts
         await net.cluster.restart("m1")
         write_rows(net.cluster["m1"], rows_of("m1"), "copy.csv")
         await net.propose()
-        notes = (await net.approve("m1", "copy.csv")).notes
+        notes = (await net.approve("m1", "copy.csv", choices=VETO)).notes
         unrelated = await net.run()
 
         assert (vetoed["rule"], vetoed["result"]) == ("cohort-size", None)

@@ -82,7 +82,7 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
         assert (await net.run("m2", f"study approve {amendment[:8]} --trim-cohorts --yes")).exit_code == 0
         result = await net.analyst.stats.histogram("age")
 
-        assert (result.json["rows"], result.json["excluded"]) == (195, 5)
+        assert (result.json["rows"], result.json["excluded"]) == (194, 6)
         assert (result.json["trimmed"], result.json["dropped"]) == (True, False)
         assert "excluded further rows" in result.html()
         assert (await net.owner.stats.result(result.id[:8])).json == result.json
@@ -110,9 +110,11 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
         with pytest.raises(InvalidArgument, match="adds nothing"):
             await net.owner.studies.amend(data="other.csv")
 
-        (warning,) = [
-            text for text in (await net.analyst.stats.histogram("cholesterol")).json["warnings"] if "run:" in text
-        ]
+        inexact = await net.analyst.stats.histogram("cholesterol")
+        (warning,) = [text for text in inexact.json["warnings"] if "run:" in text]
+        again = await net.owner.stats.result(inexact.id)
+        assert again.json == inexact.json
+        assert "also excludes rows without" in again.html()
         proposed = await net.run("m1", warning.partition("run: ")[2])
         assert (
             await net.run("m2", re.search(r"lepton study approve \w+", proposed.output)[0] + " --yes")

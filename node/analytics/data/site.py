@@ -133,7 +133,8 @@ def _permitted_rows(declared: RowSet, kept: RowSet, records: Sequence[Record], k
     if k in earlier:
         return earlier[k]
     start = min(earlier.values(), key=int.bit_count, default=declared)
-    return row_sets.trimmed(start, [kept, *(record.rows for record in records)], k)
+    # The trimmed rows must not be few either: Table 1 on all rows describes a column's untrimmed complete cases.
+    return row_sets.trimmed(start, [declared, kept, *(record.rows for record in records)], k)
 
 
 def _losses(declared: Mapping[str, RowSet], kept: RowSet, records: Sequence[Record], k: int) -> dict[str, int]:

@@ -12,7 +12,7 @@ from node.analytics.spec.names import listed
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.procedure import Result
 
-ENVELOPE: Final = ("kind", "rows", "excluded", "sites", "cohort", "trimmed", "dropped")
+ENVELOPE: Final = ("kind", "rows", "excluded", "sites", "cohort", "trimmed", "dropped", "uninformative")
 """The keys that every result has."""
 MALFORMED: Final = (LookupError, TypeError, ValueError, AttributeError, ArithmeticError, RecursionError)
 """What a result of the wrong shape can raise."""
@@ -56,6 +56,11 @@ def _exclusions(result: Result, analysis: Analysis, incomplete: Collection[str])
         yield (
             "At least one site excluded further rows: its owner dropped them from the study, or omitted a column. "
             "The result may differ from that of the whole cohort."
+        )
+    if result["uninformative"]:
+        yield (
+            "At least one site excluded all its rows, because they have no events, or only events. Its `site` "
+            "coefficient would be infinite, and its rows would not affect the other terms."
         )
     if incomplete and query.kind != "validate":
         columns, remedy = unneeded_columns(analysis.plan, query.cohort, query.complete_columns, incomplete)

@@ -41,7 +41,7 @@ MASKING_SITES_MIN: Final = 3
 _VETO_ROUNDS_MAX: Final = 2
 _VETO_SIZE: Final = Size(counts=1, flags=len(Rule))
 _ENVELOPE_COUNTS: Final = 2
-_ENVELOPE_FLAGS: Final = 2
+_ENVELOPE_FLAGS: Final = ("trimmed", "dropped", "uninformative")
 _INCONSISTENT: Final = Withheld(
     INCONSISTENT,
     "The sites' sums contradict each other, so a participant sent false ones. Run the query again; "
@@ -123,6 +123,8 @@ class Computation:
         elif veto is not None:
             raise Blocked(veto, explain_veto(self._procedure, veto))
         else:
+            if frame is not None and self._procedure.is_uninformative(frame):
+                frame = frame.without_rows()
             flags, counts, reals = _evaluate(step, frame)
             dither = None if secret is None else noise
             parts = [words.encode_flags(flags, noise), words.encode_counts(counts), words.encode_reals(reals, dither)]
@@ -144,6 +146,7 @@ class Computation:
 
     def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
         has_rows = veto not in (None, Rule.COHORT_SIZE) if frame is None else frame.rows >= self._analysis.k
+        has_rows = has_rows and not (frame is not None and self._procedure.is_uninformative(frame))
         if step.is_tally_only:
             veto = None
         elif veto is None and frame is not None:
@@ -210,8 +213,8 @@ class Computation:
         rows, excluded = totals.counts[-_ENVELOPE_COUNTS:].tolist()
         if rows < sites * analysis.k:
             raise InconsistentSumsError
-        trimmed, dropped = totals.flags[-_ENVELOPE_FLAGS:].tolist()
-        totals = replace(totals, counts=totals.counts[:-_ENVELOPE_COUNTS], flags=totals.flags[:-_ENVELOPE_FLAGS])
+        flags, exclusions = np.split(totals.flags, [-len(_ENVELOPE_FLAGS)])
+        totals = replace(totals, counts=totals.counts[:-_ENVELOPE_COUNTS], flags=flags)
         while result is None:
             try:
                 step = steps.send(totals)
@@ -221,7 +224,12 @@ class Computation:
                 totals = yield step
         query = analysis.query
         envelope = {"kind": query.kind, "rows": rows, "excluded": excluded, "sites": list(analysis.sites)}
-        return {**envelope, "cohort": query.cohort, "trimmed": trimmed, "dropped": dropped, **result}
+        return {
+            **envelope,
+            "cohort": query.cohort,
+            **dict(zip(_ENVELOPE_FLAGS, exclusions.tolist(), strict=True)),
+            **result,
+        }
 
     def _sites_with_rows(self, totals: Totals) -> int:
         sites = int(totals.counts[0])
@@ -235,7 +243,7 @@ class Computation:
 
 
 def _with_envelope(size: Size) -> Size:
-    return replace(size, counts=size.counts + _ENVELOPE_COUNTS, flags=size.flags + _ENVELOPE_FLAGS)
+    return replace(size, counts=size.counts + _ENVELOPE_COUNTS, flags=size.flags + len(_ENVELOPE_FLAGS))
 
 
 def _add_envelope(step: Sum) -> Sum:
@@ -246,7 +254,8 @@ def _add_envelope(step: Sum) -> Sum:
         return np.append(np.asarray(counts, np.float64), [frame.rows, frame.excluded]), np.asarray(reals, np.float64)
 
     def flags(frame: Frame) -> NDArray[np.float64]:
-        return np.append(np.asarray(step.flags(frame), np.float64), [frame.is_trimmed, frame.has_dropped])
+        exclusions = [frame.is_trimmed, frame.has_dropped, frame.is_uninformative]
+        return np.append(np.asarray(step.flags(frame), np.float64), exclusions)
 
     return Sum(_with_envelope(step.size), local, flags)
 

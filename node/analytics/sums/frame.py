@@ -1,7 +1,7 @@
 """A site's rows in memory."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,6 +24,15 @@ class Frame:
     """Whether the site left out some of the cohort's rows, so that the cohort isolates none."""
     has_dropped: bool = False
     """Whether the owner dropped any rows from the study, or omitted a column that the cohort needs."""
+    is_uninformative: bool = False
+    """Whether the site left out all its rows: see `Procedure.is_uninformative`."""
+
+    def without_rows(self) -> "Frame":
+        """The frame with which an uninformative site answers."""
+        numbers = {name: values[:0] for name, values in self.numbers.items()}
+        codes = {name: values[:0] for name, values in self.codes.items()}
+        excluded = self.excluded + self.rows
+        return replace(self, rows=0, numbers=numbers, codes=codes, excluded=excluded, is_uninformative=True)
 
     def present(self, column: str) -> NDArray[np.bool_]:
         """Which rows have a value in the column."""

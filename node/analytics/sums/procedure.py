@@ -94,6 +94,10 @@ class Procedure(ABC):
     def steps(self) -> Steps[Result]:
         """The rounds after the vetoes: counts first, then values. Raises `Blocked` to withhold the result."""
 
+    def is_uninformative(self, frame: Frame) -> bool:
+        """Whether a site's rows cannot affect the result, but would prevent one. It then answers as if it had none."""
+        return False
+
     def explain_veto(self, rule: str) -> str:
         """What the analyst can change after an unknown site's veto; empty for the general advice."""
         return ""

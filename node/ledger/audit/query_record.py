@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from node.base.types import Digest
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies import store as studies
-from node.ledger.contracts.studies.types import Approval, Study
+from node.ledger.contracts.studies.types import Study
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.options import NamedTerms, parse_options
 from node.ledger.contracts.training.types import Job, JobState, Proposed
@@ -46,6 +46,6 @@ def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
     plan = all_studies.get(studies.plan_key(options.study))
     if study is None or plan is None:
         raise Unprovable(f"the ledger has no study {options.study.hex()}")
-    approvals = [all_studies.load(Approval, studies.approval_key(options.study, org)) for org in study.terms.owners]
-    incomplete = frozenset(name for approval in approvals if approval is not None for name in approval.incomplete)
+    approvals = studies.approvals(all_studies, options.study, study)
+    incomplete = frozenset(name for approval in approvals for name in approval.incomplete)
     return QueryRecord(id_, proposed, options.aggregation.secure, job.model, options.study, study, plan, incomplete)

@@ -19,6 +19,7 @@ from node.analytics.queries.regression.newton import (
     has_enough_rows,
 )
 from node.analytics.spec.formula.levels import event_level, is_factor
+from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Family, Glm
 from node.analytics.sums.frame import Frame
@@ -32,6 +33,23 @@ class GlmProcedure(ModelProcedure):
         assert isinstance(analysis.query, Glm)
         self._query = analysis.query
         super().__init__(analysis, self._query)
+        has_site = any([variable.column for variable in term] == [SITE] for term in self._query.terms)
+        self._site_can_separate = has_site and self._query.family != "gaussian" and len(analysis.sites) > 1
+
+    def is_uninformative(self, frame: Frame) -> bool:
+        # Such a site's coefficient is infinite, and the others are those of the fit without it.
+        if not (self._site_can_separate and frame.rows):
+            return False
+        response = _response(self.analysis, self._query, frame, slice(None), 0)
+        return not response.any() or (self._query.family == "binomial" and bool(response.all()))
+
+    def explain_veto(self, rule: str) -> str:
+        if rule == Rule.COHORT_SIZE and self._site_can_separate:
+            return (
+                f"The outcome varies within no site, or cohort {self._query.cohort} is empty, or it includes or "
+                f"excludes fewer than {self.analysis.k} of a site's rows. Check it with `lepton stats count --cohort`."
+            )
+        return super().explain_veto(rule)
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         super().check_site(frame, own_cells=own_cells)

@@ -76,7 +76,8 @@ class ModelProcedure(Procedure):
             counts = self._count(frame)
             # If `site` is the only reason for this check, the pooled joint cells cover all that it reveals.
             plan, has_site = analysis.plan, SITE in self._model.columns
-            if has_site and not plan.per_site_rules and len(analysis.sites) >= MASKING_SITES_MIN:
+            is_pooled = len(analysis.sites) >= MASKING_SITES_MIN and not self.is_uninformative(frame)
+            if has_site and not plan.per_site_rules and is_pooled:
                 counts = {cells: each for cells, each in counts.items() if not cells.is_joint}
             self._check_counts(counts, frame.rows, {})
 

@@ -153,7 +153,7 @@ def test_options_amend_the_plan():
         t_from_65={"where": ["t >= 65"]},
         old={"complete": ["stage"]},
     )
-    assert list(amended.cohorts) == ["all", "t_from_65", "old"]
+    assert list(amended.cohorts) == ["all", "old", "t_from_65"]
     assert with_complete_cases(plan, ["stage", "site"]) == (plan, "old")
 
 

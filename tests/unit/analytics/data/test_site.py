@@ -95,7 +95,7 @@ def test_used_cohort_of_another_study_counts_at_approval_and_at_query_time():
     assert open_site(SOURCE, plan, VETO, history).vetoes == {"c": Rule.COHORT_DIFFERENCE}
     with pytest.raises(Blocked):
         open_site(SOURCE, plan, VETO).select(Count(cohort="c"), history=history)
-    assert open_site(SOURCE, plan).select(Count(cohort="c"), history=history).frame.rows == 15
+    assert open_site(SOURCE, plan).select(Count(cohort="c"), history=history).frame.rows == 14
 
 
 def test_suggested_drop_clears_the_veto():
@@ -122,8 +122,8 @@ def test_isolating_cohorts_are_trimmed_by_default():
     site = open_site(SOURCE, plan)
 
     frames = [site.select(Count(cohort=name)).frame for name in plan.cohorts]
-    assert [(frame.rows, frame.is_trimmed) for frame in frames] == [(40, False), (35, True), (0, True)]
-    assert "'c' loses 4 rows, 'few' loses 2 rows" in site.notes[-1]
+    assert [(frame.rows, frame.is_trimmed) for frame in frames] == [(40, False), (34, True), (0, True)]
+    assert "'c' loses 5 rows, 'few' loses 2 rows" in site.notes[-1]
 
 
 def test_unused_cohort_costs_no_rows():

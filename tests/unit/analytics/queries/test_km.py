@@ -314,7 +314,7 @@ def test_times_that_contradict_the_counts_are_rejected() -> None:
 def test_the_result_has_the_same_bits_on_every_machine() -> None:
     result = json.dumps(run_locally(*study(by="arm")), sort_keys=True)
 
-    assert hashlib.sha256(result.encode()).hexdigest()[:16] == "8e59b66b81636ca4"
+    assert hashlib.sha256(result.encode()).hexdigest()[:16] == "0be8bfcde1eec71d"
 
 
 def test_the_steps_are_saved_but_not_printed() -> None:

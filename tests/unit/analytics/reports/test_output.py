@@ -260,7 +260,7 @@ def test_every_report_states_its_rows_sites_and_cohort():
     plan = Plan(columns={"age": NumericColumn()}, cohorts={"old": Cohort(where=("age >= 65",), complete=("age",))})
     analysis = Analysis(plan, Count(cohort="old"), ("east", "west"))
     result = {"kind": "count", "rows": 1200, "excluded": 37, "sites": ["east", "west"], "cohort": "old"}
-    result |= {"trimmed": False, "dropped": False}
+    result |= {"trimmed": False, "dropped": False, "uninformative": False}
 
     assert build_report(result, analysis).facts == (*FACTS[:3], ("Cohort", "old (age >= 65; complete in age)"))
     with pytest.raises(AnalyticsError, match="malformed"):

@@ -20,6 +20,7 @@ from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import counts
 from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, read_outcome
+from node.analytics.sums.words import FLAG_WORDS
 from tests.tools.descriptive import Study, run_federated, trial
 
 PLAN = Plan(columns={"x": NumericColumn()}, cohorts={"all": Cohort(), "old": Cohort(where=("x > 90",))})
@@ -30,7 +31,7 @@ QUERIES = [
     Crosstab(row="arm", column="sex"),
     Histogram(column="age", by="site"),
 ]
-GOLDEN = "27ab8229d6c2922a5ac6cd02e09fcf24bd677ed8c96936c919304503d2011a44"
+GOLDEN = "1fe79adb1b5c67b37dea8351a95ba863ebe84fa5cf3514d28c3d2099c82f13be"
 
 
 def frames(*rows):
@@ -49,7 +50,7 @@ def test_count_takes_two_rounds_for_any_number_of_rows():
     assert len(run.files) == 2
     assert read_outcome(run.files[-1]) == Answered(
         {"kind": "count", "rows": 902_097_157, "excluded": 21, "sites": ["a", "b", "c"], "cohort": "all"}
-        | {"trimmed": False, "dropped": False}
+        | {"trimmed": False, "dropped": False, "uninformative": False}
     )
 
 
@@ -141,7 +142,7 @@ def test_a_procedure_that_does_not_end_is_withheld():
 
 def test_a_negative_count_is_withheld():
     def tamper(at, total):
-        total[0] -= 100 * at
+        total[3 * FLAG_WORDS] -= 100 * at  # The first count follows the envelope's flags.
 
     assert run_federated(COUNT, frames(9, 9, 9), tamper).outcome.rule == INCONSISTENT
 

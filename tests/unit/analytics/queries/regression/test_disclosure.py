@@ -238,3 +238,27 @@ def test_false_sums_end_the_query_without_a_crash(formula):
                 state = computation.advance(state, total)
             if isinstance(state, Answered):
                 assert render(build_report(state.result, analysis), "html")
+
+
+@pytest.mark.parametrize(("family", "outcome"), [("binomial", 0), ("binomial", 1), ("poisson", 0)])
+def test_site_with_a_constant_outcome_is_left_out_of_a_site_model(family, outcome):
+    is_east = ROWS["site"] == "east"
+    rows = ROWS | {"ill": np.where(is_east, outcome, ROWS["ill"])}
+    others = Study({name: values[~is_east] for name, values in rows.items()})
+
+    fit, expected = (study.fit("ill ~ age + site", family=family, rules=False) for study in (Study(rows), others))
+
+    assert (fit["uninformative"], fit["excluded"], fit["terms"]) == (True, is_east.sum(), expected["terms"])
+    assert "no events, or only events" in fit["warnings"][0]
+    assert not Study(rows).fit("ill ~ age", family=family)["uninformative"]
+
+
+def test_site_model_veto_names_a_smaller_k_that_works():
+    is_east = ROWS["site"] == "east"
+    rows = ROWS | {"sex": np.where(is_east, np.where(first(3, is_east), "F", "M"), ROWS["sex"])}
+
+    with pytest.raises(Blocked, match="lepton study amend --k 3"):
+        Study(rows).fit("ill ~ sex + site", family="binomial")
+
+    assert Study(rows, k=3).fit("ill ~ sex + site", family="binomial")["converged"]
+    assert Study(rows).fit("ill ~ age + site", family="binomial")["converged"]
