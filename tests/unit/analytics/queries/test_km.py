@@ -24,6 +24,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import INCONSISTENT, Transcript, Withheld
+from node.analytics.sums.words import FLAG_WORDS
 
 R = json.loads(Path(__file__).with_name("survival_reference.json").read_text())
 K = 5
@@ -216,7 +217,9 @@ def test_a_site_whose_sums_can_be_isolated_sends_no_small_count(options: dict[st
         if step != "vetoes":
             # Each group has a flag for its hidden events.
             flags = 3 if step == "times" else 0
-            counts = words[0][np.flatnonzero(words[0])]
+            # The first sum starts with the envelope's masked flags.
+            sent = words[0][3 * FLAG_WORDS if step == "statuses" else 0 :]
+            counts = sent[np.flatnonzero(sent)]
             assert (counts < K).sum() <= flags
             assert set(counts[counts < K]) <= {1}
 
