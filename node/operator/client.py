@@ -173,7 +173,7 @@ class OperatorClient:
         return _from_wire(await self._call(call))
 
     async def query_result(self, query: bytes) -> QueryResult:
-        """The final state of a query that is done or withheld. Only its participants have it."""
+        """The final state of a query that is done or withheld. Only its analyst and data owners get it."""
         return await self._json(self._stub.QueryResult(operator_pb2.JobQuery(job=query), timeout=FETCH_TIMEOUT_S))
 
     async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:

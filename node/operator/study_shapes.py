@@ -64,9 +64,8 @@ class QuerySummary(TypedDict):
     """What to change after such a veto."""
     awaited: list[str]
     """The members whose approval, or whose part in the current round, it waits for."""
-    participants: list[str]
     sites: list[str]
-    """The participants that have data."""
+    """The study's data owners, which compute the query."""
     masked: bool
     round: int
     digest: str | None

@@ -56,7 +56,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
     is_final = query["state"] in ("done", "withheld")
     study = await member.studies.get(query["study"])
     facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
-    if is_final and org in query["participants"] and not is_read_only(request):
+    if is_final and org in (query["analyst"], *query["sites"]) and not is_read_only(request):
         try:
             report = (await member.stats.result(query["id"])).report
         except ExplainedError as error:

@@ -1,6 +1,5 @@
 """Queries on whole members: beside each other and training, across restarts, and with uncooperative peers."""
 
-import asyncio
 import hashlib
 import json
 import os
@@ -15,10 +14,8 @@ from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
 from node.app.daemon.work_metrics import pending_approvals
-from node.base.codec import encode
 from node.base.ports import PeerRefused
 from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
-from node.engine.exchange.requests import ask_for
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import studies, training
@@ -31,10 +28,6 @@ from tests.tools.variants import long
 pytestmark = pytest.mark.slow
 
 OLDER = Count(cohort="older")
-
-
-async def fetch(net, asker, source, request):
-    return await anext(net.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
 
 
 @pytest.mark.parametrize("count", [2, long(QUERIES_AT_ONCE_MAX + 2)])
@@ -72,7 +65,7 @@ async def test_small_networks(owners, analyst):
         query = await net.ask()
 
         assert (await net.result(query))["result"]["rows"] == [60, 130][owners - 1]
-        assert (await net.ended(query))["masked"] == (owners + analyst >= 3)
+        assert (await net.ended(query))["masked"] is False
 
 
 STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), ("commit-masked", 1), ("finish", 0)]
@@ -80,10 +73,10 @@ STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), (
 
 @pytest.mark.parametrize(
     ("victim", "after", "steps"),
-    [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS), long(ANALYST, True, STEPS)],
+    [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS)],
 )
 async def test_a_restarted_member_continues_in_every_phase(victim, after, steps):
-    async with study_cluster(2) as net:
+    async with study_cluster() as net:
         await net.start()
         for method, skip in steps:
             hold = net.hold(victim, method, skip=skip, after=after)
@@ -93,8 +86,8 @@ async def test_a_restarted_member_continues_in_every_phase(victim, after, steps)
             await net.cluster.kill(victim)
             await net.cluster.restart(victim)
 
-            assert (await net.result(query))["result"]["rows"] == 130, method
-            assert (await net.calls(victim).result(query))["result"]["rows"] == 130
+            assert (await net.result(query))["result"]["rows"] == 210, method
+            assert (await net.calls(victim).result(query))["result"]["rows"] == 210
         await net.cluster.until(lambda: not net.sealed(victim), WAIT_S)
 
 
@@ -144,10 +137,10 @@ async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
         await net.cluster.until(lambda: hold.reached.is_set() and net.job(query, "m3").training_round == 2, WAIT_S)
 
         with pytest.raises(PeerRefused, match="only the final state"):
-            await fetch(net, "m1", "m3", ModelRequest(query, 1, net.job(query, "m3").model))
+            await net.fetch("m1", "m3", ModelRequest(query, 1, net.job(query, "m3").model))
         with pytest.raises(PeerRefused, match="only the job's participants"):
-            await fetch(net, "m4", "m3", ModelRequest(done, 2, net.job(done).model))
-        with pytest.raises(OperatorRefusal, match="only the query's participants"):
+            await net.fetch("m4", "m3", ModelRequest(done, 2, net.job(done).model))
+        with pytest.raises(OperatorRefusal, match="only the query's analyst and data owners"):
             await net.calls("m4").result(done)
         await net.cluster.kill("m2")
         folder = net.cluster["m2"].folder
@@ -170,7 +163,7 @@ async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(mo
 
         def steered(self, *arguments):
             state = advance(self, *arguments)
-            return state if self._rows is honest else replace(state, header=b"per-site rules\n")
+            return state if self._rows is honest else replace(state, header=state.header + b"per-site rules\n")
 
         monkeypatch.setattr(Statistics, "advance", steered)
         query = await net.ask()
@@ -182,8 +175,6 @@ async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(mo
 async def test_each_member_refuses_what_a_client_should_not_have_asked():
     async with study_cluster(1) as net:
         await net.start()
-        # The analyst's own daemon would refuse first.
-        net.calls(ANALYST).agent._submit = lambda *call: asyncio.sleep(0)
 
         def recipe(**query):
             fields = {"algorithm": "statistics", "query": {"kind": "count"} | query, "version": 1}
@@ -212,7 +203,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         await net.start(kinds=("glm",))
         approved, refused, cancelled = await net.ask(), await net.ask(), await net.ask()
         net.cluster.clock.ahead_ms = 2 * QUERY_WAIT_MS
-        await net.cluster.until(lambda: net.job(approved, "m1").approvals, WAIT_S)
+        await net.submit(ANALYST, training.CONTRACT, "end-query", training.EndQuery(await net.ask()))
 
         waiting = net.read("m1", "query", query=approved.hex())
         assert (waiting["state"], waiting["awaited"]) == ("waiting", ["m1", "m2"])

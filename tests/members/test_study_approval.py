@@ -3,6 +3,7 @@
 import pytest
 
 from node.analytics.spec.descriptive import Count
+from node.analytics.sums.state import salt_line
 from node.app.daemon.studies.agent import DATA_UNUSABLE
 from node.app.daemon.studies.data import IDLE_MS
 from node.app.daemon.work_metrics import pending_approvals
@@ -89,10 +90,10 @@ async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_wi
             return state
 
         await net.start(owners=("m1", "m2", "m3"))
-        assert not (await first_state()).startswith(OWN_CELLS)
+        assert not (await first_state()).startswith(OWN_CELLS, len(salt_line()))
         await net.start()
 
-        assert (await first_state()).startswith(OWN_CELLS)
+        assert (await first_state()).startswith(OWN_CELLS, len(salt_line()))
         assert any("the sums of m4" in note for note in net.read("m2", "study", study=net.id.hex())["notes"])
 
 

@@ -68,13 +68,13 @@ class Study:
 def run_federated(
     analysis: Analysis, frames: Sequence[Frame], tamper: Callable[[int, np.ndarray], None] | None = None
 ) -> Run:
-    """Run with fixed secrets and an analyst without data, who may change each round's total in place."""
+    """Run with fixed secrets. `tamper` is a dishonest owner, who may change each round's total in place."""
     computation = computation_for(analysis)
     state, totals, files = computation.initial(), (), []
     while (outcome := computation.outcome(state)) is None:
         assert len(files) < computation.rounds_max
         total = np.zeros(computation.length, np.int64)
-        for at, frame in enumerate([*frames, None]):
+        for at, frame in enumerate(frames):
             words = computation.contribute(state, frame, bytes([at, len(files)]))
             assert -(1 << 21) <= words.min() <= words.max() < 1 << 21
             total += words

@@ -17,7 +17,7 @@ from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.state import Answered, encode_state
+from node.analytics.sums.state import Answered, encode_state, salt_line
 from node.app.formats.result_page import FORMAT, write_page
 from node.base.codec import encode
 from node.ledger.contracts import studies
@@ -68,7 +68,7 @@ def predictions(site, task):
 def final_state(query):
     sites = range(len(OWNERS))
     frames = [predictions(site, query.task) if query.kind == "validate" else frame(site) for site in sites]
-    return encode_state(Answered(run_locally(Analysis(PLAN, query, tuple(OWNERS)), frames)))
+    return salt_line() + encode_state(Answered(run_locally(Analysis(PLAN, query, tuple(OWNERS)), frames)))
 
 
 class StudyStory(Story):
@@ -88,15 +88,15 @@ class StudyStory(Story):
 
     def finish(self, state, ending=t.Ending.FINAL):
         """Run one round, after which every participant reports this final state."""
-        for org in ORGS:
+        for org in OWNERS:
             self.call(org, "approve-secure", t.ApproveSecure(self.job.approval_for(org), KEY))
         self.commit()
-        for org in ORGS:
+        for org in OWNERS:
             self.call(org, "prepared", t.Prepared(self.id, 0, sha256(b"plan"), sha256(b"start"), 20))
         self.commit()
         for at, range_ in enumerate(self.job.current.ranges):
             self.call(range_.reducer, "reduced", t.Reduced(self.id, 1, 0, at, sha256(b"sum")))
-        for org in ORGS:
+        for org in OWNERS:
             self.call(org, "finish", t.Finish(self.id, 1, sha256(state), ending))
         self.state = state
         return self

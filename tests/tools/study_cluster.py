@@ -11,6 +11,7 @@ from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.app.jobs.queries import ask
 from node.base.codec import encode
+from node.engine.exchange.requests import ask_for
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.operator import StudyOptions
@@ -90,6 +91,10 @@ class Studies:
 
         engine._submit = held
         return hold
+
+    async def fetch(self, asker, source, request):
+        """The first message of a response, as a modified daemon could request it."""
+        return await anext(self.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
 
     def sealed(self, org):
         """The names of a member's encrypted inputs, states and keys."""

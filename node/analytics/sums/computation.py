@@ -106,11 +106,11 @@ class Computation:
     def contribute(
         self, state: State, frame: Frame | None, secret: bytes | None, *, veto: Rule | None = None
     ) -> NDArray[np.int32]:
-        """One participant's words for the next sum.
+        """One site's words for the next sum.
 
         Args:
             state: A state that this member computed itself.
-            frame: The site's rows in the cohort, or None for a participant without data.
+            frame: The site's rows in the cohort, or None if `veto` rules the cohort out.
             secret: Random bytes for this contribution only. None turns the dither off, for sums that stay local.
             veto: A rule that the caller found violated. Pass it in every round.
 
@@ -123,7 +123,8 @@ class Computation:
         elif veto is not None:
             raise Blocked(veto, explain_veto(self._procedure, veto))
         else:
-            if frame is not None and self._procedure.is_uninformative(frame):
+            assert frame is not None, "only a site that vetoes has no rows"
+            if self._procedure.is_uninformative(frame):
                 frame = frame.without_rows()
             flags, counts, reals = _evaluate(step, frame)
             dither = None if secret is None else noise
@@ -145,7 +146,7 @@ class Computation:
         return transcript if isinstance(following, Sum | _Vetoes) else following
 
     def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
-        has_rows = veto not in (None, Rule.COHORT_SIZE) if frame is None else frame.rows >= self._analysis.k
+        has_rows = veto is not Rule.COHORT_SIZE if frame is None else frame.rows >= self._analysis.k
         has_rows = has_rows and not (frame is not None and self._procedure.is_uninformative(frame))
         if step.is_tally_only:
             veto = None
@@ -264,11 +265,9 @@ def _word_count(size: Size) -> int:
     return size.flags * words.FLAG_WORDS + size.counts * words.COUNT_WORDS + size.reals * words.REAL_WORDS
 
 
-def _evaluate(step: Sum, frame: Frame | None) -> list[NDArray[np.float64]]:
+def _evaluate(step: Sum, frame: Frame) -> list[NDArray[np.float64]]:
     """A site's flags, counts and reals."""
     sizes = [step.size.flags, step.size.counts, step.size.reals]
-    if frame is None:
-        return [np.zeros(size) for size in sizes]
     with np.errstate(all="ignore"):
         values = [np.asarray(part, np.float64).ravel() for part in (step.flags(frame), *step.local(frame))]
     assert [part.size for part in values] == sizes

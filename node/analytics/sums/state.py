@@ -1,6 +1,7 @@
 """The state of a query, and its file: the totals so far, or the outcome."""
 
 import json
+import re
 import struct
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
@@ -9,6 +10,7 @@ import numpy as np
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.sums.procedure import Result, Size, Totals
+from node.base.crypto import digest
 
 FAILED: Final = "failed"
 """Stands for the rule if the statistics have no answer, such as a fit that doesn't converge."""
@@ -18,6 +20,7 @@ OUTCOME_BYTES_MAX: Final = 4 << 20
 ROUNDS_MAX: Final = 10_000
 _TRANSCRIPT_TAG: Final = b"lepton query transcript 1\n"
 _OUTCOME_TAG: Final = b"lepton query outcome 1\n"
+_SALT_LINE: Final = re.compile(rb"\Asalt [0-9a-f]{64}\n")
 _SIZES: Final = struct.Struct("<III")
 
 
@@ -67,9 +70,19 @@ def decode_state(file: bytes) -> State:
     raise AnalyticsError("The query's state is damaged, or from a newer version of Lepton. Run the query again.")
 
 
+def salt_line(*secrets: bytes) -> bytes:
+    """The first line of a state whose digest is published. It doesn't reveal the secrets."""
+    return f"salt {digest('lepton/query-salt', *secrets).hex()}\n".encode()
+
+
+def without_salt(file: bytes) -> bytes:
+    """The rest of a file that begins with a `salt_line`."""
+    return _SALT_LINE.sub(b"", file)
+
+
 def read_outcome(file: bytes) -> Outcome:
     """Parse a query's last state. Raises `AnalyticsError`."""
-    state = decode_state(file)
+    state = decode_state(without_salt(file))
     if isinstance(state, Transcript):
         raise AnalyticsError("The query has not finished.")
     return state

@@ -348,7 +348,7 @@ class MemberNode:
         held_out = HeldOutScores(self.org, self.store.state, learner, rows, lambda: self.training.results)
         study_data = StudyData(self.org, self.store.state, clock, rows, records, egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
-        statistics = partial(Statistics, self.org, self.store.state, study_data)
+        statistics = partial(Statistics, self.store.state, study_data)
         self.training = TrainingEngine(
             org=self.org,
             learner=learner,

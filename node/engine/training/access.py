@@ -25,6 +25,16 @@ def why_no_start(job: JobView, org: OrgId, peer: OrgId) -> str | None:
     return None if org == job.proposer or has_approved(job, org) else f"{org} takes no part in this job"
 
 
+def why_no_model(job: JobView | None, record: TrainingRound | None, org: OrgId, peer: OrgId) -> str | None:
+    """Like `why_no_access`, for the round's model. A query's final state is all that its analyst may fetch."""
+    is_for_analyst = job is not None and peer == job.analyst and has_approved(job, org)
+    if not is_for_analyst and (why := why_no_access(job, record, org, peer)) is not None:
+        return why
+    if job is not None and record is not None and is_intermediate(job, record.training_round):
+        return "only the final state of an exact job is served"
+    return None
+
+
 def why_no_access(job: JobView | None, record: TrainingRound | None, org: OrgId, peer: OrgId) -> str | None:
     """Why `org` may not serve `peer` anything of this round; None if it may."""
     if job is None or not has_approved(job, peer):

@@ -5,6 +5,7 @@
   member's only once that member has itself failed to fetch the sum.
 - Sums go to the job's participants, once the contributors are final.
 - Models go to the job's participants, once their round is closed. Of an exact job, only the last one does.
+  That of a query also goes to its analyst.
 - A start file goes to the participants that have approved its job.
 
 `access` has the rules for who counts as a participant.
@@ -20,7 +21,7 @@ from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
-from node.engine.training.access import is_intermediate, why_no_access, why_no_start
+from node.engine.training.access import why_no_access, why_no_model, why_no_start
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.files import TrainingFiles
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
@@ -157,10 +158,8 @@ class Server:
         if job_view is not None and self._is_start(job_view, request):
             return why_no_start(job_view, self._org, peer)
         record = self._record(request.job, request.training_round)
-        if (why := why_no_access(job_view, record, self._org, peer)) is not None:
+        if (why := why_no_model(job_view, record, self._org, peer)) is not None:
             return why
-        if job_view is not None and is_intermediate(job_view, request.training_round):
-            return "only the final state of an exact job is served"
         return "the ledger has no such model" if record is None or record.model != request.model else None
 
     async def _model(self, peer: OrgId, request: ModelRequest) -> Chunks:

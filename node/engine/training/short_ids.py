@@ -1,7 +1,7 @@
 """Keeps jobs apart although file names have only the first 16 hex digits of their ids.
 
 A proposer can make two of its own jobs share those digits with about 2^32 hashes. So a member approves no job that has
-such a twin, and only a job that it has approved may change files.
+such a twin, and only a job that it has approved, or a query that it has asked, may change files.
 """
 
 from collections.abc import Iterator
@@ -27,4 +27,4 @@ def full_ids(state: StateReader, short_id: str) -> Iterator[Digest]:
 
 def owns_files(org: OrgId, job: JobView) -> bool:
     """Whether the files that the member `org` stores under this job's short id belong to it."""
-    return any(approval.org == org for approval in job.approvals)
+    return org == job.analyst or any(approval.org == org for approval in job.approvals)

@@ -21,10 +21,10 @@ COUNT = 20
 RULE = "effective-rows"
 
 
-def numbers_of(job: JobView, org: OrgId, number: int) -> list[int]:
-    """A member's contribution to a round: zeros if it has no rows."""
+def numbers_of(org: OrgId, number: int) -> list[int]:
+    """A member's contribution to a round."""
     source = random.Random(f"{org} {number}")
-    return [source.randrange(MAGNITUDE_MAX) if job.approval_for(org).rows else 0 for _ in range(COUNT)]
+    return [source.randrange(MAGNITUDE_MAX) for _ in range(COUNT)]
 
 
 class EndingSum(ExactSum):
@@ -36,7 +36,7 @@ class EndingSum(ExactSum):
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
         if json.loads(self.job.terms.recipe)["veto"] == [site.org, record.training_round]:
             raise VetoError(RULE)
-        numbers = numbers_of(self.job, site.org, record.training_round)
+        numbers = numbers_of(site.org, record.training_round)
         return Integers(limbs.split_balanced(np.array(numbers, dtype=object), LIMBS))
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
@@ -45,7 +45,7 @@ class EndingSum(ExactSum):
 
 
 class QueryWorld(TrainingWorld):
-    """A study and one query by m0, which has no data unless it is alone."""
+    """A study of all members, and one query by m0."""
 
     def __init__(self, folder: Path, scenario: Scenario) -> None:
         super().__init__(folder, scenario.count)
@@ -54,7 +54,7 @@ class QueryWorld(TrainingWorld):
     async def __aenter__(self) -> "QueryWorld":
         for member in self.members.values():
             member.start()
-        analyst, owners = self.orgs[0], tuple(self.orgs[1:] or self.orgs)
+        analyst, owners = self.orgs[0], tuple(self.orgs)
         terms = studies.StudyTerms("test", "tests", owners, (analyst,), (), 1, 1 << 40, b"")
         study, _ = self.bench.call(analyst, "propose", terms, contract=studies.STUDIES)
         for org in owners:
@@ -103,7 +103,7 @@ def check_failure(world: TrainingWorld, scenario: Scenario) -> None:
 def check_totals(job: JobView, files: dict[OrgId, bytes]) -> None:
     """Every member ends with the exact totals over all participants."""
     expected = [
-        [sum(column) for column in zip(*(numbers_of(job, org, number) for org in job.terms.participants), strict=True)]
+        [sum(column) for column in zip(*(numbers_of(org, number) for org in job.terms.participants), strict=True)]
         for number in range(1, ROUNDS + 1)
     ]
     for org, file in files.items():

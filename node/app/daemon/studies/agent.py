@@ -73,7 +73,7 @@ class QueryAgent(Capability):
             while True:
                 self._wake.clear()
                 queries = training.open_queries(view(self._state, training.CONTRACT))
-                queries = [query for query in queries if self._org in query.terms.participants]
+                queries = [query for query in queries if self._org in (query.analyst, *query.terms.participants)]
                 for query in queries:
                     with contain_errors(partial(_log_bug, query)) as attempt:
                         await self._answer(study_of(self._state, query), query, group)
@@ -94,8 +94,6 @@ class QueryAgent(Capability):
         """Why this member cannot approve the query; None if it can. The reason may be published."""
         if (why := why_invalid(self._state, study, query, self._now_ms())) is not None:
             return why
-        if self._org not in study.terms.owners:
-            return None
         if (why := self._data.why_not(study, computation_of(study, query).length)) is not None:
             return why
         asked = decode_recipe(query.terms.recipe)
@@ -127,7 +125,7 @@ class QueryAgent(Capability):
                 why = why_invalid(self._state, study, query, now_ms)
             elif (why := await self.why_refused(study, query)) is None:
                 await self._submit(training.CONTRACT, *await self.approval(query))
-                if self._org in study.terms.owners and study.id not in self._loading and query.name != "validate":
+                if study.id not in self._loading and query.name != "validate":
                     self._loading[study.id] = group.create_task(self._load(study))
             if why is not None:
                 await self._refuse(query, why)

@@ -78,8 +78,8 @@ class StudyCalls:
 
     async def result(self, query: bytes) -> QueryResult:
         study, job = self._query(query.hex())
-        if self.org not in job.terms.participants:
-            raise OperatorRefusal(f"only the query's participants have its result: {', '.join(job.terms.participants)}")
+        if self.org not in (readers := sorted({job.proposer, *job.terms.participants})):
+            raise OperatorRefusal(f"only the query's analyst and data owners get its result: {', '.join(readers)}")
         if job.state is not JobState.DONE or job.model is None:
             state = query_summary(study, job, self.org)["state"]
             raise OperatorRefusal(
@@ -88,7 +88,12 @@ class StudyCalls:
         try:
             path = self.results.result_path(job) or await self.results.restore(job, job.training_round, job.model)
             return query_result(study, job, await asyncio.to_thread(path.read_bytes))
-        except (AnalyticsError, LearnerError, OSError) as error:
+        except LearnerError as error:
+            raise OperatorRefusal(
+                f"cannot fetch the query's result from any data owner ({', '.join(job.terms.participants)}). When one "
+                f"is online, run: lepton stats show {job.id.hex()[:16]}\nCause: {error}"
+            ) from error
+        except (AnalyticsError, OSError) as error:
             raise OperatorRefusal(f"cannot read the query's result: {error}") from error
 
     def _read_studies(self, state: StateReader) -> list[StudySummary]:

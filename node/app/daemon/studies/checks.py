@@ -25,7 +25,7 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
             validated_job(state, asked, terms.owners)
     except (AnalyticsError, LearnerError) as error:
         return str(error)
-    kind, orgs = asked.kind, tuple(sorted({query.proposer, *terms.owners}))
+    kind, orgs = asked.kind, terms.owners
     expected = JobTerms(kind, terms.purpose, orgs, computation.rounds_max, len(orgs), query.terms.recipe, exponent=0)
     conditions = [
         (study.state is StudyState.ACTIVE, "The study is not active."),
@@ -53,5 +53,5 @@ def is_awaited(query: JobView, org: OrgId) -> bool:
 
 
 def needs_person(study: StudyView, query: JobView, org: OrgId) -> bool:
-    """Whether the query waits for this member's operator. The analyst has decided by asking."""
+    """Whether the query waits for this member's operator. An owner that is the analyst has decided by asking."""
     return is_awaited(query, org) and is_unlisted(study, query) and org != query.proposer

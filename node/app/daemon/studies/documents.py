@@ -88,7 +88,6 @@ def query_summary(study: StudyView, query: JobView, org: OrgId) -> QuerySummary:
         "rule": rule,
         "advice": advice,
         "awaited": list(awaited(query.current) if query.active and query.current is not None else waiting),
-        "participants": list(query.terms.participants),
         "sites": list(study.terms.owners),
         "masked": query.aggregation.secure,
         "round": query.training_round,

@@ -1,9 +1,11 @@
 """A study's query: the state is the transcript of the sums so far, and in the end the result.
 
 In round 0, a site may demand that all sites apply the cell rules to their own rows. The state's header records it.
+
+Every member can read a state's digest, and could guess its few counts. So the header has a salt, to which each site
+contributes in round 0. The final state has only a hash of it: its readers must not be able to guess the earlier states.
 """
 
-import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property, lru_cache
@@ -16,7 +18,7 @@ from node.analytics.spec.plan import Plan, decode_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.sums.computation import Computation
-from node.analytics.sums.state import Answered, Transcript, decode_state, encode_state
+from node.analytics.sums.state import Answered, Transcript, decode_state, encode_state, salt_line, without_salt
 from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -30,6 +32,7 @@ from node.ml import ports
 from node.ml.ports import Learner, LearnerError
 
 OWN_CELLS: Final = b"per-site rules\n"
+SECRET_BYTES: Final = 32
 CACHED_MAX: Final = 32
 
 _plan = lru_cache(maxsize=CACHED_MAX)(decode_plan)
@@ -79,12 +82,11 @@ def _computation(plan: bytes, recipe: bytes, sites: tuple[str, ...], own_cells: 
 class Statistics(Algorithm):
     """Runs a `Computation`. Create it on the event loop, because it reads the ledger."""
 
-    def __init__(self, org: OrgId, state: StateReader, rows: StudyRows, job: JobView, learner: Learner) -> None:
+    def __init__(self, state: StateReader, rows: StudyRows, job: JobView, learner: Learner) -> None:
         super().__init__(job, learner)
         with _as_learner_error():
             self._study = study_of(state, job)
         self._rows = rows
-        self._has_rows = org in self._study.terms.owners
 
     def check_terms(self) -> None:
         super().check_terms()
@@ -92,33 +94,32 @@ class Statistics(Algorithm):
             raise LearnerError(f"The query sums {self._length} values, but the ledger says {self.job.length}.")
 
     def why_not(self) -> str | None:
-        return self._rows.why_not(self._study, self._length) if self._has_rows else None
+        return self._rows.why_not(self._study, self._length)
 
     async def statistics(self, data: Path) -> ports.Statistics:
         raise LearnerError("A query uses the data with which its study was approved.")
 
     async def summarize(self, site: Site) -> bytes:
         with _as_learner_error():
-            return OWN_CELLS if self._has_rows and await self._rows.begin(self._study) else b""
+            return site.secret("salt") + (OWN_CELLS if await self._rows.begin(self._study) else b"")
 
     def check_statistics(self, blob: bytes) -> None:
-        if blob not in (b"", OWN_CELLS):
+        if len(blob.removesuffix(OWN_CELLS)) != SECRET_BYTES:
             raise LearnerError("This member's stored input to round 0 is invalid.")
 
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
-        own_cells = self._study.owners_changed or OWN_CELLS in statistics.values()
-        return Initial(_state(Transcript(), OWN_CELLS if own_cells else b""), self._length)
+        own_cells = self._study.owners_changed or any(blob.endswith(OWN_CELLS) for blob in statistics.values())
+        salt = salt_line(*(statistics[org] for org in sorted(statistics)))
+        return Initial(_state(Transcript(), salt + (OWN_CELLS if own_cells else b"")), self._length)
 
     def open(self, file: bytes) -> State:
-        header = OWN_CELLS if file.startswith(OWN_CELLS) else b""
         with _as_learner_error():
-            return _state(decode_state(file.removeprefix(header)), header)
+            body = without_salt(file).removeprefix(OWN_CELLS)
+            return State(body, file.removesuffix(body), ending=_ending(decode_state(body)))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
-        file, secret, own_cells = bytes(state.body), site.secret("statistics"), bool(state.header)
+        file, secret, own_cells = bytes(state.body), site.secret("statistics"), state.header.endswith(OWN_CELLS)
         with _as_learner_error():
-            if not self._has_rows:
-                return Integers(await asyncio.to_thread(self._zeros, file, secret, own_cells))
             async with site.heartbeat("computing its sums"):
                 return Integers(await self._rows.contribute(self._study, self.job, file, secret, own_cells=own_cells))
 
@@ -126,12 +127,12 @@ class Statistics(Algorithm):
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of a query must include every participant.")
         with _as_learner_error():
-            computation = computation_of(self._study, self.job, own_cells=bool(state.header))
+            computation = computation_of(self._study, self.job, own_cells=state.header.endswith(OWN_CELLS))
             return _state(computation.advance(computation.open(bytes(state.body)), total.values()), state.header)
 
     @property
     def state_bytes_max(self) -> int:
-        return computation_of(self._study, self.job).state_bytes_max + len(OWN_CELLS)
+        return computation_of(self._study, self.job).state_bytes_max + len(salt_line() + OWN_CELLS)
 
     def published_score(self, evaluation: object) -> None:
         return None
@@ -141,15 +142,16 @@ class Statistics(Algorithm):
         with _as_learner_error():
             return computation_of(self._study, self.job).length
 
-    def _zeros(self, file: bytes, secret: bytes, own_cells: bool) -> Int32s:
-        computation = computation_of(self._study, self.job, own_cells=own_cells)
-        return computation.contribute(computation.open(file), None, secret)
-
 
 def _state(state: QueryState, header: bytes) -> State:
+    ending = _ending(state)
+    return State(encode_state(state), header if ending is None else salt_line(header), ending=ending)
+
+
+def _ending(state: QueryState) -> Ending | None:
     if isinstance(state, Transcript):
-        return State(encode_state(state), header)
-    return State(encode_state(state), ending=Ending.FINAL if isinstance(state, Answered) else Ending.WITHHELD)
+        return None
+    return Ending.FINAL if isinstance(state, Answered) else Ending.WITHHELD
 
 
 @contextmanager

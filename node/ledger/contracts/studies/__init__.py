@@ -1,8 +1,8 @@
 """Studies: statistical analysis plans that each data owner approves once, and in which analysts then ask queries.
 
-A query is an exact job of the `training` contract. Its participants are always all owners and the analyst, because the
-same query with and without an owner would reveal that owner's sums. So a withdrawal ends the study, and the others
-continue only by approving an amendment.
+A query is an exact job of the `training` contract. Its participants are always all owners, because the same query with
+and without an owner would reveal that owner's sums. So a withdrawal ends the study, and the others continue only by
+approving an amendment. The analyst only proposes the query: a participant sees every total, and can falsify counts.
 
 ==============================  ====================================================
 key                             value

@@ -123,7 +123,7 @@ def ask(context: Context, call: Ask) -> None:
     context.frame.budget.spend(context.org, RECORD_STEPS * len(approved) + PERMISSION_CHECK_STEPS * checked)
     if refusal := why_not_asked(context, call.study, context.org, context.members.keys, time_ms=context.time_ms):
         raise Rejected(*refusal)
-    orgs = tuple(sorted({context.org, *record.terms.owners}))
+    orgs = record.terms.owners
     open_query(
         context.acting_on(training.CONTRACT),
         call.study,

@@ -9,8 +9,7 @@ from node.ledger.contracts.training import PARTICIPANTS_MAX, Used
 STUDIES_SINCE = 3
 """The protocol version that introduced studies."""
 NAME_CHARACTERS_MAX = 100
-OWNERS_MAX = PARTICIPANTS_MAX - 1
-"""A query's participants are the owners and one analyst."""
+OWNERS_MAX = PARTICIPANTS_MAX
 ANALYSTS_MAX = 16
 KINDS_MAX = 32
 KIND_CHARACTERS_MAX = 32

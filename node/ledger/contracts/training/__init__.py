@@ -31,7 +31,6 @@ key                          value
 ``asked/<org>``              `OpenQueries` of this analyst
 ``listed/all/...``           jobs except queries, newest first: `Context.enlist`
 ``listed/of-<org>/...``      jobs except queries that started with this participant
-``listed/queries-of-<org>``  queries with this participant
 ===========================  =================================================
 """
 
@@ -112,7 +111,6 @@ from node.ledger.contracts.training.store import (
     metrics_of,
     newest_jobs,
     open_queries,
-    queries_of,
     training_round,
     training_rounds,
 )
@@ -184,7 +182,7 @@ def _examples() -> Examples:
     exact = ProposeJob(JobTerms("sum", "a", orgs[:2], 2, 2, b"{}"), named_terms(exact_options(2)))
     job_id, zero = (yield Call("ada", "propose-job", exact)), Digest(bytes(32))
     for method, payload in (
-        ("approve", Approve(job_id, zero, 0)),
+        ("approve", Approve(job_id, zero, 10)),
         ("commit", Commit(job_id, 0, zero, EXPONENT_MIN, 0)),
         ("prepared", Prepared(job_id, 0, job_id, job_id, 2)),
         ("commit", Commit(job_id, 1, zero, EXPONENT_MIN, 0)),
@@ -323,7 +321,6 @@ __all__ = [
     "next_round",
     "open_queries",
     "plan_ranges",
-    "queries_of",
     "quorum",
     "round_quorum",
     "stand_ins",

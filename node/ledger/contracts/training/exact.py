@@ -3,10 +3,10 @@
 Two sums that differ by one member would reveal that member's values, and a quorum that chose the state could steer what
 the others contribute. So:
 
-- Weights are 1, and every participant contributes to every round. It may have no rows.
+- Weights are 1, and every participant contributes to every round.
 - Every round, including round 0, closes unanimously. Any disagreement fails the job.
 - Nobody is dropped, and no range is reassigned: the job waits for a missing member. A member that leaves ends it.
-- Sums are masked if the job has enough participants for that.
+- Sums are masked if the job has enough participants for that. Every leaf has random padding, which salts a sum's root.
 - Members publish no metrics, and there is no evaluation round. They end the job early with `finish`.
 """
 

@@ -49,7 +49,7 @@ class Finished:
 
 @dataclass(frozen=True, slots=True)
 class QueryApprovals:
-    """The approvals that a query accepts: the data with which the owners approved its study, and none for others."""
+    """The approvals that a query accepts: the data with which the owners approved its study."""
 
     approvals: tuple[Approval, ...]
 

@@ -158,11 +158,11 @@ def accept_approval(context: Context, call: Approve) -> None:
     proposed, job = _proposed_for(context, call.job)
     if any(approval.org == context.org for approval in job.approvals):
         raise Rejected("already", "you have approved this job; it starts when all participants have")
-    if not (0 if is_exact(context, call.job) else 1) <= call.rows <= ROWS_MAX:
+    if not 1 <= call.rows <= ROWS_MAX:
         raise Rejected("bad-rows", f"a data set has 1 to {ROWS_MAX} training rows")
     approval = Approval(context.org, call.data, call.rows, call.used)
     if (expected := expected_approvals(context, call.job)) and approval not in expected:
-        raise Rejected("other-data", "approve a query with the data of your study approval, or as an analyst with none")
+        raise Rejected("other-data", "approve a query with the data of your study approval")
     check_used(context, call.used, proposed.terms.purpose)
     charge_budgets(context, call.job, call.used)
     job = replace(job, approvals=(*job.approvals, approval))

@@ -338,7 +338,8 @@ def end_committing(open_: OpenRound) -> None:
     if number == 0:
         open_.move(Phase.PREPARING)
         return
-    leaves = leaf_count(open_.job.length, len(open_.terms.participants), leaf_values_max(open_.context, open_.id))
+    most = leaf_values_max(open_.context, open_.id)
+    leaves = leaf_count(open_.job.length, len(open_.terms.participants), most, exact=open_.is_exact)
     ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
     open_.move(Phase.REDUCING)

@@ -5,7 +5,7 @@ A query accepts only the data with which its study was approved. It is in none o
 
 from dataclasses import replace
 
-from node.base.types import ZERO_DIGEST, Digest, OrgId
+from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.exact import exact_options, propose_exact
 from node.ledger.contracts.training.exact_types import (
@@ -35,29 +35,25 @@ END_STEPS = 1_000
 
 
 def open_query(context: Context, study: Digest, terms: JobTerms, approvals: tuple[Approval, ...]) -> None:
-    """Propose a query for the caller. `approvals` are the owners'; other participants have no rows."""
+    """Propose a query for the caller. `approvals` are those of the owners, who are its participants."""
     id_, earlier = context.transaction, asked_by(context, context.org)
     if len(earlier) >= OPEN_QUERIES_MAX:
         raise Rejected("too-many-queries", f"You have {OPEN_QUERIES_MAX} open queries. Wait for one, or cancel one.")
     options = exact_options(len(terms.participants), study)
-    by_org = {approval.org: approval for approval in approvals}
-    expected = tuple(by_org.get(org) or Approval(org, ZERO_DIGEST, 0, ()) for org in terms.participants)
-    context.store(query_key(id_), QueryApprovals(expected))
+    context.store(query_key(id_), QueryApprovals(approvals))
     context.store(named_terms_key(id_), NamedTerms(named_terms(options)))
     context.store(asked_key(context.org), OpenQueries((*earlier, OpenQuery(id_, study))))
     propose_exact(context, terms, options)
-    for org in terms.participants:
-        context.enlist(f"queries-of-{org}", id_.hex())
 
 
 def end_query(context: Context, call: EndQuery) -> None:
-    """End an open query: as its analyst at any time, or as another participant once it has waited too long."""
+    """End an open query: as its analyst at any time, or as a participant once it has waited too long."""
     proposed, record = load_job(context, call.job)
     query = job(context, call.job)
     if query is None or query.study is None:
         raise Rejected("not-query", "this job is not a query; withdraw, stop or leave it instead")
-    if context.org not in proposed.terms.participants:
-        raise Rejected("not-participant", "the job's terms do not name you as a participant")
+    if context.org not in (proposed.proposer, *proposed.terms.participants):
+        raise Rejected("not-participant", "only a query's analyst and data owners can end it")
     if query.expires_ms is None:
         raise Rejected("wrong-state", f"the query is {record.state.name.lower()}, so there is nothing to end")
     if context.time_ms >= query.expires_ms:

@@ -113,6 +113,11 @@ class JobView:
         return self.options.study
 
     @property
+    def analyst(self) -> OrgId | None:
+        """Who asked the query; None for other jobs. It is a participant only if it is a data owner."""
+        return None if self.study is None else self.proposer
+
+    @property
     def expires_ms(self) -> int | None:
         """The block time from which any participant may end an open query; None for other jobs."""
         if self.study is None or not (self.active or self.state is JobState.PROPOSED):
@@ -162,17 +167,17 @@ class JobView:
     @property
     def leaf_values(self) -> int:
         """The number of slots per leaf."""
-        return leaf_values(self.length, len(self.terms.participants), self.leaf_values_max)
+        return leaf_values(self.length, len(self.terms.participants), self.leaf_values_max, exact=self.exact)
 
     @property
     def leaf_width(self) -> int:
         """The number of slots per leaf that hold model values."""
-        return leaf_width(self.length, len(self.terms.participants), self.leaf_values_max)
+        return leaf_width(self.length, len(self.terms.participants), self.leaf_values_max, exact=self.exact)
 
     @property
     def leaf_count(self) -> int:
         """The number of leaves of each update."""
-        return leaf_count(self.length, len(self.terms.participants), self.leaf_values_max)
+        return leaf_count(self.length, len(self.terms.participants), self.leaf_values_max, exact=self.exact)
 
     @property
     def active(self) -> bool:
@@ -242,11 +247,6 @@ def jobs_in(view: View, *states: JobState) -> list[JobView]:
     ids = (Digest(bytes.fromhex(key.removeprefix("job/"))) for key in keys)
     jobs = (job(view, id_) for id_ in ids if not is_query(view, id_))
     return [job_view for job_view in jobs if job_view is not None]
-
-
-def queries_of(view: View, org: OrgId, count: int | None = None) -> list[JobView]:
-    """The `count` newest queries with this participant, newest first; None returns all."""
-    return _listed(view, f"queries-of-{org}", count)
 
 
 def open_queries(view: View) -> list[JobView]:

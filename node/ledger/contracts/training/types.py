@@ -24,6 +24,8 @@ PEAK_ABOVE_MAX = 6
 """How far the exponent may follow peaks that only Byzantine members may have declared. Others keep at least 14 bits."""
 LEAF_VALUES = 256
 """Values in a leaf of a small model: 1 KiB as int32. Very small models don't fill their leaves: see `leaf_width`."""
+EXACT_PADDING_SLOTS = 8
+"""Random slots in each leaf of an exact job. Without them, unmasked counts could be guessed from their sum's root."""
 LEAF_VALUES_MAX = 1 << 14
 """Values in a leaf of a large model, unless the job sets a lower limit."""
 LEAVES_EACH_MIN = 64
@@ -509,15 +511,15 @@ def leaf_values(length: int, participants: int, most: int = LEAF_VALUES) -> int:
     return values
 
 
-def leaf_width(length: int, participants: int, most: int = LEAF_VALUES) -> int:
+def leaf_width(length: int, participants: int, most: int = LEAF_VALUES, *, exact: bool = False) -> int:
     """How many values of a model with `length` values each leaf contains.
 
     Small models are spread over one leaf for each participant. If they had a single leaf, the member that sums it would
     see every update in full.
     """
-    return min(leaf_values(length, participants, most), -(-length // participants))
+    return min(leaf_values(length, participants, most) - (EXACT_PADDING_SLOTS if exact else 0), -(-length // participants))
 
 
-def leaf_count(length: int, participants: int, most: int = LEAF_VALUES) -> int:
+def leaf_count(length: int, participants: int, most: int = LEAF_VALUES, *, exact: bool = False) -> int:
     """The number of leaves of a model with `length` values."""
-    return -(-length // leaf_width(length, participants, most))
+    return -(-length // leaf_width(length, participants, most, exact=exact))

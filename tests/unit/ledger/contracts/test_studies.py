@@ -71,7 +71,7 @@ def test_invalid_terms_are_rejected(change, code):
 
 
 def test_the_largest_plan_fits_in_a_transaction():
-    world = StudyBench(63, plan=bytes(studies.PLAN_BYTES_MAX), name="n" * 100, purpose="p" * 200)
+    world = StudyBench(64, plan=bytes(studies.PLAN_BYTES_MAX), name="n" * 100, purpose="p" * 200)
     assert len(encode(world.terms)) + 1_000 < TRANSACTION_BYTES_MAX
     assert len(world.activate().ask().orgs) == t.PARTICIPANTS_MAX
 
@@ -106,14 +106,14 @@ def test_only_an_owner_can_refuse_and_that_ends_the_study():
     assert world.bench.refused("m1", "approve", Approve(world.id, digest_of(1), 10)) == "ended"
 
 
-def test_a_query_has_all_owners_and_only_the_analyst_that_asks():
+def test_a_query_has_only_the_owners_as_participants():
     world = StudyBench(2, analysts=(ANALYST, "m0", "outsider")).activate()
     assert world.bench.refused("m1", "ask", world.question()) == "not-analyst"
 
     assert world.ask("m0").orgs == ("m0", "m1")
-    assert world.ask().orgs == (ANALYST, "m0", "m1")
-    assert (world.job.study, world.job.proposer, world.job.terms.purpose) == (world.id, ANALYST, "tests")
-    assert [world.job.approval_for(org).rows for org in world.orgs] == [0, 100, 200]
+    assert world.ask().orgs == ("m0", "m1")
+    assert (world.job.study, world.job.analyst, world.job.terms.purpose) == (world.id, ANALYST, "tests")
+    assert [world.job.approval_for(org).rows for org in world.orgs] == [100, 200]
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from node.base.types import MemberSet
+from node.core.averaging.sum.integers import VALUE_BITS
 from node.ledger.contracts import training as t
 from node.testing.contract_bench import ContractBench
 from tests.tools.study_bench import ANALYST, STAGES, StudyBench, digest_of
@@ -26,12 +27,12 @@ def proposal(count=4, minimum=None, **changes):
 @pytest.mark.parametrize("owners", [1, 2, 3, 6])
 def test_a_query_ends_early_when_all_participants_report_the_same_ending(owners, ending):
     world = query("closing", owners)
-    assert world.job.weights == (1,) * (owners + 1)
-    assert world.job.aggregation.secure == (owners >= 2)
+    assert world.job.weights == (1,) * owners
+    assert world.job.aggregation.secure == (owners >= 3)
 
     world.by_all(world.finish(ending), world.orgs[1:])
     assert (world.job.state, world.job.ending) == (State.TRAINING, None)
-    world.call(ANALYST, *world.finish(ending))
+    world.call("m0", *world.finish(ending))
 
     assert (world.job.state, world.job.ending) == (State.DONE, ending)
     assert world.job.result == t.Version(1, digest_of(99))
@@ -64,10 +65,10 @@ def test_a_quorum_cannot_close_a_round_and_one_disagreement_fails_the_job(stage,
     world = query(stage, 6)
     phase = world.job.phase
 
-    world.by_all(getattr(world, report)(), world.owners)
+    world.by_all(getattr(world, report)(), world.owners[1:])
     assert (world.job.active, world.job.phase) == (True, phase)
 
-    world.call(ANALYST, *getattr(world, report)(model=66))
+    world.call("m0", *getattr(world, report)(model=66))
     assert world.job.state is State.FAILED
 
 
@@ -80,7 +81,7 @@ def test_a_member_that_reports_another_ending_fails_the_job(deviation, is_first)
         "have": world.have(),
         "commit": world.commitment(2, digest_of(99)),
     }[deviation]
-    calls = [(ANALYST, call), *((org, world.finish()) for org in world.owners)]
+    calls = [("m0", call), *((org, world.finish()) for org in world.owners[1:])]
 
     for org, report in calls if is_first else reversed(calls):
         if world.job.active:
@@ -91,10 +92,10 @@ def test_a_member_that_reports_another_ending_fails_the_job(deviation, is_first)
 
 def test_a_member_cannot_finish_twice_or_before_the_sums():
     world = query("reducing")
-    assert world.refused(ANALYST, *world.finish()) == "wrong-phase"
-    world.reduce().call(ANALYST, *world.finish())
+    assert world.refused("m0", *world.finish()) == "wrong-phase"
+    world.reduce().call("m0", *world.finish())
 
-    assert world.refused(ANALYST, *world.finish(model=66)) == "already"
+    assert world.refused("m0", *world.finish(model=66)) == "already"
     assert world.refused("outsider", *world.finish()) == "not-in-cohort"
 
 
@@ -162,13 +163,52 @@ def test_masks_are_required_and_commitments_describe_nothing():
     assert world.refused("m0", "commit-from", peaked) == "fixed-scale"
 
 
-@pytest.mark.parametrize(
-    ("org", "change"),
-    [("m0", {"data": digest_of(77)}), ("m0", {"rows": 99}), ("m0", {"rows": 0}), (ANALYST, {"rows": 5})],
-)
-def test_a_query_accepts_only_the_data_of_its_study(org, change):
+@pytest.mark.parametrize("change", [{"data": digest_of(77)}, {"rows": 99}])
+def test_a_query_accepts_only_the_data_of_its_study(change):
     world = query("proposed")
-    assert world.refused(org, *world.approval(org, **change)) == "other-data"
+    assert world.refused("m0", *world.approval("m0", **change)) == "other-data"
+
+
+def test_the_analyst_cannot_approve_a_query():
+    world = query("proposed")
+    assert world.refused(ANALYST, *world.approval("m0")) == "not-participant"
+
+
+@pytest.mark.parametrize("owners", [2, 3])
+@pytest.mark.parametrize("stage", STAGES[1:])
+def test_the_analyst_cannot_act_in_a_round(stage, owners):
+    world = query(stage, owners)
+    before, id_, number, phase = world.job, world.query, world.job.training_round, world.job.phase
+
+    for call in (
+        world.commitment(base=digest_of(9)),
+        world.commitment(number + 1, digest_of(99)),
+        world.prepared(),
+        ("unable", t.Unable(id_, 0, "")),
+        ("reduced", t.Reduced(id_, number, 0, 0, digest_of(1))),
+        ("late", t.Late(id_, number, phase, 0, "m0")),
+        ("missing", t.Missing(id_, number, 0, "m0")),
+        ("pass-on", t.PassOn(id_, number, 0)),
+        ("unable-to-unmask", t.UnableToUnmask(id_, number, "")),
+        ("present", t.Present(id_)),
+        ("leave", t.Leave(id_, "cell-size")),
+        world.have(),
+        world.finish(),
+    ):
+        assert world.refused(ANALYST, *call)
+    assert world.job == before
+    assert ANALYST not in (*before.current.cohort, *(part.reducer for part in before.current.ranges))
+
+
+@pytest.mark.parametrize("length", [20, 256, 512, 5_000])
+@pytest.mark.parametrize("owners", [1, 2])
+def test_every_leaf_has_padding_that_salts_the_root_of_an_unmasked_sum(owners, length):
+    world = query("preparing", owners)
+    method, prepared = world.prepared()
+    job = world.by_all((method, replace(prepared, length=length))).by_all(world.commitment()).job
+
+    assert (job.leaf_values - job.leaf_width) * VALUE_BITS >= 128
+    assert max(part.stop for part in job.current.ranges) == job.leaf_count == -(-length // job.leaf_width)
 
 
 @pytest.mark.parametrize("stage", STAGES)
@@ -227,15 +267,14 @@ def test_queries_are_in_no_list_of_training_jobs(stage):
 
     assert t.newest_jobs(world.jobs, 10) == t.jobs_of(world.jobs, "m0") == t.jobs_in(world.jobs, *State) == []
     assert t.job_ids_of(world.jobs, "m0") == list(t.job_ids_beginning(world.jobs, "")) == []
-    assert t.queries_of(world.jobs, "m0") == t.open_queries(world.jobs) == [world.job]
-    assert t.queries_of(world.jobs, "outsider") == []
+    assert t.open_queries(world.jobs) == [world.job]
 
 
 def test_approvals_share_a_block_only_in_queries():
     world = query("proposed")
     world.call("m0", *world.approval("m0"))
     method, payload = world.approval("m1")
-    assert t.TRAINING.methods[method].companions(world.jobs, payload) == {ANALYST, "m1", "m2"}
+    assert t.TRAINING.methods[method].companions(world.jobs, payload) == {"m1", "m2"}
 
     id_, _ = world.call("m0", "propose", t.JobTerms("a", "b", world.owners, 1, 1, b""))
     assert t.TRAINING.methods["approve"].companions(world.jobs, t.Approve(id_, digest_of(1), 5)) == frozenset()
@@ -245,7 +284,7 @@ def test_an_exact_job_without_a_study_is_a_training_job_that_never_expires():
     bench = ContractBench(t.TRAINING, ORGS)
     id_, _ = bench.call("ada", "propose-job", proposal(2, leaf_values_max=1024))
     bench.call("ada", "approve", t.Approve(id_, digest_of(1), 1000))
-    bench.call("bob", "approve", t.Approve(id_, digest_of(1), 0))
+    bench.call("bob", "approve", t.Approve(id_, digest_of(1), 1))
 
     (job,) = t.jobs_of(bench.view, "bob")
     assert (job.exact, job.waits, job.weights, job.expires_ms) == (True, True, (1, 1), None)

@@ -1,0 +1,130 @@
+"""An analyst that is no data owner only proposes a query, and fetches its final state."""
+
+import hashlib
+
+import pytest
+
+from node.analytics.sums.state import salt_line, without_salt
+from node.base.ports import PeerRefused
+from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
+from node.engine.training.secure.requests import RevealRequest, SharesRequest
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.operator import OperatorRefusal
+from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+
+def digests(net, query):
+    """The digest of each round's state, as every member can read it."""
+    jobs = view(net.cluster[ANALYST].up.store.state, training.CONTRACT)
+    return [training.training_round(jobs, query, at).model for at in range(net.job(query).training_round + 1)]
+
+
+async def test_the_analyst_is_refused_all_that_owners_exchange_in_a_round():
+    async with study_cluster() as net:
+        await net.start()
+
+        async def stop_at(method, phase):
+            hold = net.hold("m2", method)
+            query = await net.ask()
+            await net.cluster.until(
+                lambda: hold.reached.is_set() and all(net.job(query, org).phase is phase for org in net.owners), WAIT_S
+            )
+            return hold, query
+
+        async def is_only_for_owners(request):
+            assert await net.fetch("m2", "m1", request)
+            with pytest.raises(PeerRefused, match="only"):
+                await net.fetch(ANALYST, "m1", request)
+
+        hold, query = await stop_at("prepared", training.Phase.PREPARING)
+        await is_only_for_owners(StatisticsRequest(query, "m1"))
+        hold.released.set()
+        await net.ended(query)
+
+        hold, query = await stop_at("reduced", training.Phase.REDUCING)
+        part = next(part for part in net.job(query, "m1").current.ranges if part.reducer == "m2")
+        await is_only_for_owners(LeavesRequest(query, 1, "m1", part.start, part.stop, part.start))
+        await is_only_for_owners(SharesRequest(query, 1))
+        hold.released.set()
+        await net.ended(query)
+
+        hold, query = await stop_at("finish", training.Phase.CLOSING)
+        part = next(part for part in net.job(query, "m1").current.ranges if part.reducer == "m1")
+        await is_only_for_owners(ResultRequest(query, 2, part.start, part.stop, 0))
+        await is_only_for_owners(RevealRequest(query, 2))
+        with pytest.raises(PeerRefused, match="only the final state"):
+            await net.fetch(ANALYST, "m1", ModelRequest(query, 1, net.job(query, "m1").model))
+        hold.released.set()
+        await net.ended(query)
+
+        *earlier, final = digests(net, query)
+        for number, digest in enumerate(earlier):
+            with pytest.raises(PeerRefused, match="only the final state"):
+                await net.fetch(ANALYST, "m1", ModelRequest(query, number, digest))
+        assert hashlib.sha256(await net.fetch(ANALYST, "m1", ModelRequest(query, 2, final))).digest() == final
+        assert net.sealed(ANALYST) == []
+
+
+async def test_other_members_neither_get_a_result_nor_can_guess_a_state_from_its_digest():
+    async with study_cluster(3) as net:
+        await net.start(owners=("m1",), analysts=(ANALYST, "m2"))
+        hold = net.hold("m1", "finish")
+        first = await net.ask()
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        intermediate = net.cluster["m1"].up.training._store.state(first, 1)
+        hold.released.set()
+        second = await net.ask()
+        states = [(await net.result(query))["state"].encode() for query in (first, second)]
+
+        assert without_salt(states[0]) == without_salt(states[1])
+        assert len({*digests(net, first), *digests(net, second)}) == 6
+        assert intermediate[: len(salt_line())] not in states[0]
+        for other in ("m2", "m3"):
+            with pytest.raises(PeerRefused, match="only the job's participants"):
+                await net.fetch(other, "m1", ModelRequest(first, 2, net.job(first).model))
+            with pytest.raises(OperatorRefusal, match=r"only the query's analyst and data owners .*: analyst, m1$"):
+                await net.calls(other).result(first)
+
+
+async def test_an_analyst_that_was_offline_fetches_the_result_from_the_last_owner_through_a_relay():
+    cut = set()
+    async with study_cluster(3, refuses=lambda one, other, bulk: {one, other} == cut) as net:
+        await net.start(owners=("m1", "m2"))
+        hold = net.hold("m1", "commit")
+        query = await net.ask()
+        await net.cluster.kill(ANALYST)
+        hold.released.set()
+        await net.cluster.until(lambda: all(net.job(query, org).ending for org in net.owners), WAIT_S)
+        await net.cluster.kill("m1")
+        cut.update((ANALYST, "m2"))
+        await net.cluster.restart(ANALYST)
+
+        result = await net.result(query)
+
+        assert result["result"]["rows"] == 130
+        await net.cluster.kill("m2")
+        assert await net.calls(ANALYST).result(query) == result
+
+
+@pytest.mark.long
+async def test_a_result_needs_one_owner_that_serves_the_state_on_the_ledger():
+    async with study_cluster(1) as net:
+        await net.start()
+        query = await net.ask()
+        await net.ended(query)
+        await net.cluster.kill("m1")
+
+        with pytest.raises(OperatorRefusal, match=r"from any data owner \(m1\).*lepton stats show"):
+            await net.calls(ANALYST).result(query)
+
+        files = (await net.cluster.restart("m1")).up.training._store
+        read = files.part_of
+        files.part_of = lambda *arguments: read(*arguments).replace(b'"rows":60', b'"rows":61')
+        with pytest.raises(OperatorRefusal, match="corrupt"):
+            await net.calls(ANALYST).result(query)
+
+        files.part_of = read
+        assert (await net.result(query))["result"]["rows"] == 60
