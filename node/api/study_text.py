@@ -81,8 +81,10 @@ def disclosures(study: Study) -> list[str]:
     lines = [
         f"Your daemon will answer up to {study['quota']:,} queries from {', '.join(study['analysts'])} without asking. "
         "To end that, run: lepton study withdraw " + short(study["id"]),
-        "The analyst and the other owners learn each query's pooled sums. Their daemons see small pooled counts before "
-        "they suppress them. Many queries together can reveal more: this is not differential privacy.",
+        "An analyst that is no data owner gets only each query's result. Many results together can reveal more: this "
+        "is not differential privacy.",
+        "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
+        "It can also send false counts to pass the rules on pooled rows.",
     ]
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")

@@ -7,7 +7,7 @@ import pytest
 from node.analytics.sums.state import salt_line, without_salt
 from node.base.ports import PeerRefused
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
-from node.engine.training.secure.requests import RevealRequest, SharesRequest
+from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.operator import OperatorRefusal
@@ -25,39 +25,36 @@ def digests(net, query):
 async def test_the_analyst_is_refused_all_that_owners_exchange_in_a_round():
     async with study_cluster() as net:
         await net.start()
+        preparing, reducing, closing = (net.hold("m2", method) for method in ("prepared", "reduced", "finish"))
+        query = await net.ask()
 
-        async def stop_at(method, phase):
-            hold = net.hold("m2", method)
-            query = await net.ask()
+        async def until(hold, phase):
             await net.cluster.until(
                 lambda: hold.reached.is_set() and all(net.job(query, org).phase is phase for org in net.owners), WAIT_S
             )
-            return hold, query
 
         async def is_only_for_owners(request):
             assert await net.fetch("m2", "m1", request)
-            with pytest.raises(PeerRefused, match="only"):
+            with pytest.raises(PeerRefused, match=r"only|neither the reducer"):
                 await net.fetch(ANALYST, "m1", request)
 
-        hold, query = await stop_at("prepared", training.Phase.PREPARING)
+        await until(preparing, training.Phase.PREPARING)
         await is_only_for_owners(StatisticsRequest(query, "m1"))
-        hold.released.set()
-        await net.ended(query)
+        preparing.released.set()
 
-        hold, query = await stop_at("reduced", training.Phase.REDUCING)
+        await until(reducing, training.Phase.REDUCING)
         part = next(part for part in net.job(query, "m1").current.ranges if part.reducer == "m2")
         await is_only_for_owners(LeavesRequest(query, 1, "m1", part.start, part.stop, part.start))
         await is_only_for_owners(SharesRequest(query, 1))
-        hold.released.set()
-        await net.ended(query)
+        reducing.released.set()
 
-        hold, query = await stop_at("finish", training.Phase.CLOSING)
+        await until(closing, training.Phase.CLOSING)
         part = next(part for part in net.job(query, "m1").current.ranges if part.reducer == "m1")
         await is_only_for_owners(ResultRequest(query, 2, part.start, part.stop, 0))
         await is_only_for_owners(RevealRequest(query, 2))
         with pytest.raises(PeerRefused, match="only the final state"):
             await net.fetch(ANALYST, "m1", ModelRequest(query, 1, net.job(query, "m1").model))
-        hold.released.set()
+        closing.released.set()
         await net.ended(query)
 
         *earlier, final = digests(net, query)

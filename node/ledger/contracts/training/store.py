@@ -167,7 +167,7 @@ class JobView:
     @property
     def leaf_values(self) -> int:
         """The number of slots per leaf."""
-        return leaf_values(self.length, len(self.terms.participants), self.leaf_values_max, exact=self.exact)
+        return leaf_values(self.length, len(self.terms.participants), self.leaf_values_max)
 
     @property
     def leaf_width(self) -> int:

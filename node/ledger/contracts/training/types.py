@@ -517,7 +517,8 @@ def leaf_width(length: int, participants: int, most: int = LEAF_VALUES, *, exact
     Small models are spread over one leaf for each participant. If they had a single leaf, the member that sums it would
     see every update in full.
     """
-    return min(leaf_values(length, participants, most) - (EXACT_PADDING_SLOTS if exact else 0), -(-length // participants))
+    slots = leaf_values(length, participants, most) - (EXACT_PADDING_SLOTS if exact else 0)
+    return min(slots, -(-length // participants))
 
 
 def leaf_count(length: int, participants: int, most: int = LEAF_VALUES, *, exact: bool = False) -> int:

@@ -50,7 +50,7 @@ def test_studies_need_protocol_3():
         ({"purpose": "x" * 201}, "bad-purpose"),
         ({"owners": ()}, "bad-owners"),
         ({"owners": ("m1", "m0")}, "bad-owners"),
-        ({"owners": tuple(f"o{at:02}" for at in range(64))}, "bad-owners"),
+        ({"owners": tuple(f"o{at:02}" for at in range(65))}, "bad-owners"),
         ({"analysts": ()}, "bad-analysts"),
         ({"analysts": tuple(f"a{at:02}" for at in range(17))}, "bad-analysts"),
         ({"analysts": ("stranger",)}, "not-member"),
