@@ -84,7 +84,7 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
 
         assert (result.json["rows"], result.json["excluded"]) == (194, 6)
         assert (result.json["trimmed"], result.json["dropped"]) == (True, False)
-        assert "excluded further rows" in result.html()
+        assert "excluded further rows" in result._repr_html_()
         assert (await net.owner.stats.result(result.id[:8])).json == result.json
         assert re.search(
             r"m1 .* histogram age --cohort complete_age .* done", (await net.run("m2", "study show")).output
@@ -114,7 +114,7 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
         (warning,) = [text for text in inexact.json["warnings"] if "run:" in text]
         again = await net.owner.stats.result(inexact.id)
         assert again.json == inexact.json
-        assert "also excludes rows without" in again.html()
+        assert "also excludes rows without" in again._repr_html_()
         proposed = await net.run("m1", warning.partition("run: ")[2])
         assert (
             await net.run("m2", re.search(r"lepton study approve \w+", proposed.output)[0] + " --yes")
@@ -124,7 +124,8 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
         file = tmp_path / "edited.toml"
         await net.run("m1", f"study show --out {file}")
         file.write_text(file.read_text().replace("quota = 500", "quota = 7"))
-        await net.run("m1", f"study amend --file {file}")
+        await net.run("m1", f"study amend --file {file} --k 3")
+        assert (await net.analyst.studies.get((await net.analyst.studies.list())[0]["id"]))["plan"]["k"] == 3
         assert re.search(r"quota .*\b7\b.*was: .*500", (await net.run("m2", "study show")).output)
 
 
