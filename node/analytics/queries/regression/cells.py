@@ -1,5 +1,6 @@
 """The groups of rows that a model's sums describe, none of which may be small."""
 
+import itertools
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -70,7 +71,8 @@ def model_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
     """The tables to check, the simplest first. Each categorical column of a term has one of its own."""
     tables: dict[Cells, None] = {}
     size = 0
-    for cells in (*_outcome_cells(analysis, query), *_term_cells(analysis, query), *_joint_cells(analysis, query)):
+    kinds = _outcome_cells, _term_cells, _joint_cells, _group_cells
+    for cells in (each for kind in kinds for each in kind(analysis, query)):
         if cells not in tables:
             tables[cells] = None
             size += cells.size(analysis)
@@ -93,6 +95,8 @@ def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
     else:
         problem = f"The outcome {name} is constant except in FEW rows. Use a larger cohort."
         yield Cells((), (query.response,), is_centred=True, problem=problem)
+        if query.response.transform != "none":
+            yield from _function_cells(analysis, name, [query.response])
 
 
 def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
@@ -101,10 +105,7 @@ def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
         if analysis.is_numeric(name):
             problem = f"{name} is constant except in FEW rows. Remove it from the model."
             yield Cells((), (variable,), is_centred=True, problem=problem)
-            # With the intercept, m functions of a column combine into one that vanishes at any m of its values.
-            if (functions := sum(each.column == name for each in query.variables)) > 1:
-                problem = f"{name} has FEW rows outside its {functions} most frequent values. Use fewer powers of it."
-                yield Cells((), (Variable(column=name),), common=functions, problem=problem)
+            yield from _function_cells(analysis, name, [each for each in query.variables if each.column == name])
         else:
             yield Cells((name,), problem=f"A level of {name} has FEW rows. Remove it from the model, or {_MERGE}.")
     for term in query.terms:
@@ -115,6 +116,18 @@ def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
             yield Cells(factors, problem=f"Term {label} has a cell with FEW rows. {remedy}, or {_MERGE}.")
         if numbers and len(term) > 1:
             yield Cells(factors, numbers, problem=f"Term {label} has a column that is nonzero in FEW rows. {remedy}.")
+
+
+def _function_cells(analysis: Analysis, name: str, variables: list[Variable]) -> Iterator[Cells]:
+    """With the intercept, m functions of a column combine into one that vanishes at any m of its values.
+
+    The plain column always counts, since another query can supply its sums.
+    """
+    if not analysis.is_numeric(name):
+        yield Cells((name,), problem=f"A level of {name} has FEW rows. Use the plain column.")
+    elif (functions := len({"none", *(each.transform for each in variables)})) > 1:
+        problem = f"{name} has FEW rows outside its {functions} most frequent values. Use the plain column."
+        yield Cells((), (Variable(column=name),), common=functions, problem=problem)
 
 
 def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
@@ -142,6 +155,32 @@ def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
                     problem=f"A combination of {' and '.join(union)} has FEW rows, whose values {label} would reveal "
                     f"together with {term_label(other)}. Remove one of these two terms.",
                 )
+
+
+def _group_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+    """What a GLM's coefficients and standard errors show of the groups that its factors form."""
+    if isinstance(query, Cox):
+        return
+    name = query.response.column
+    splits = [_split(analysis, term) for term in query.terms]
+    groups = list(dict.fromkeys(factors for factors, numbers in splits if not numbers))
+    if not _is_binary(analysis, name):
+        for factors in groups:
+            problem = (
+                f"In a group of {' and '.join(factors)}, the outcome {name} is constant except in FEW rows. "
+                f"Remove that term, or {_MERGE}."
+            )
+            yield Cells(factors, (query.response,), is_centred=True, is_joint=True, problem=problem)
+    # With factors alone, the standard errors can be solved for each cell's squared residuals, or its exposure.
+    if (query.robust or query.exposure is not None) and not any(numbers for _, numbers in splits):
+        cause = "robust standard errors" if query.robust else "the standard errors of rates"
+        for first, second in itertools.combinations(groups, 2):
+            union = tuple(sorted({*first, *second}))
+            problem = (
+                f"A combination of {' and '.join(union)} has FEW rows, whose values {cause} would reveal. "
+                f"Remove one of these columns{', or omit --robust' if query.exposure is None else ''}."
+            )
+            yield Cells(union, is_joint=True, problem=problem)
 
 
 def _split(analysis: Analysis, term: Term) -> tuple[tuple[str, ...], tuple[Variable, ...]]:

@@ -79,6 +79,32 @@ ATTACKS = {
         {"ill": ROWS["ill"] * (ROWS["sex"] == "M") + first(1, ROWS["sex"] == "F")},
         "Term age:sex",
     ),
+    "group in which one outcome is nonzero": (
+        glm("visits", "sex"),
+        {"visits": ROWS["visits"] * (ROWS["sex"] == "M") + 9 * first(1, ROWS["sex"] == "F")},
+        "In a group of sex, the outcome visits",
+    ),
+    "robust errors of additive factors": (glm("score", "sex", "arm", robust=True), women_in_arm_a(1), "arm and sex"),
+    "exposure of additive factors": (
+        glm("visits", "sex", "arm", family="poisson", exposure="years"),
+        women_in_arm_a(1),
+        "arm and sex",
+    ),
+    "power whose plain column is in another query": (
+        glm("score", "dose/square"),
+        {"dose": 1.0 + INDEX % 2 + first(1, INDEX % 2 == 1)},
+        "dose has fewer than 5 rows outside",
+    ),
+    "transformed outcome with a rare value": (
+        Glm(response=Variable(column="dose", transform="sqrt"), terms=terms("age")),
+        {"dose": INDEX % 2 + 2.0 * first(1)},
+        "dose has fewer than 5 rows outside",
+    ),
+    "transformed outcome with a rare level": (
+        Glm(response=Variable(column="grade", transform="sqrt"), terms=terms("age")),
+        {"grade": INDEX % 2 + 2 * first(1)},
+        "level of grade",
+    ),
     "few events": (cox("age"), {"dead": first(4)}, "fewer than 5 events"),
     "events with nobody else at risk": (
         cox("age", start="start"),
@@ -113,6 +139,13 @@ def test_small_cell_blocks_the_query_before_any_values(query, changes, message):
 
     assert computation.outcome(state).rule == Rule.CELL_SIZE
     assert message in computation.outcome(state).message
+
+
+def test_additive_factors_may_have_a_small_combination():
+    study = Study(ROWS | women_in_arm_a(1))
+
+    assert study.run(glm("score", "sex", "arm"))["converged"]
+    assert study.run(glm("score", "age", "sex", "arm", robust=True))["converged"]
 
 
 def test_cells_of_exactly_k_rows_pass():
