@@ -4,6 +4,7 @@ import hashlib
 import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import combinations
 from typing import TypeAlias
 
 import numpy as np
@@ -57,6 +58,18 @@ def trimmed(rows: RowSet, others: Iterable[RowSet], k: int) -> RowSet:
             return 0
         if rows == before:
             return rows
+
+
+def small_remainder(sets: Iterable[RowSet], kept: RowSet, k: int) -> tuple[RowSet, RowSet, RowSet] | None:
+    """Three sets such that the first one's sums minus the others' depend on only 1 to k - 1 rows."""
+    large = [rows for rows in sets if rows.bit_count() >= k]
+    for first, second in combinations(large, 2):
+        # Two sets that partition all rows add nothing to the checks of pairs.
+        if (both := first & second).bit_count() < k and first ^ second != kept:
+            for whole in large:
+                if is_small((whole ^ (first | second)) | both, k):
+                    return whole, first, second
+    return None
 
 
 def digest(rows: RowSet) -> bytes:

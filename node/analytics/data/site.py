@@ -46,6 +46,8 @@ class Site:
     choices: Choices
     kept: RowSet
     """The rows that the owner did not drop."""
+    missing: Mapping[str, RowSet]
+    """Those of them that lack each column."""
     vetoes: Mapping[str, Rule]
     """The cohorts that the next query could not use when the site was checked."""
     incomplete: tuple[str, ...]
@@ -62,7 +64,7 @@ class Site:
         """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
         declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
-        rows = _permitted_rows(declared, self.kept, _decode(history), plan.k)
+        rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
         if rows != declared and self.choices.trim_cohorts is False:
             raise Blocked(
                 _veto(declared, self.kept, plan.k)[0],
@@ -100,9 +102,10 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
         )
     records = _decode(history)
     declared = {name: from_mask(cohort_mask(plan, name, frame)) & kept for name in plan.cohorts}
-    losses = _losses(declared, kept, records, plan.k)
     missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
+    losses = _losses(plan, declared, kept, missing, records)
     notes = [*table.notes, *_column_notes(table, missing, plan.k)]
+    notes += _remainder_notes(declared, kept, missing, records, plan.k)
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
     vetoes = {}
@@ -110,7 +113,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
         for name in losses:
             vetoes[name], reason = _veto(declared[name], kept, plan.k)
             notes.append(f"cohort {name!r} is vetoed here: {reason}")
-        notes += _remedies(declared, kept, records, missing, plan.k) if losses else []
+        notes += _remedies(plan, declared, kept, missing, records) if losses else []
     else:
         notes.append(_trimming_note(losses, plan.k))
     if owners < MASKED_SITES_MIN:
@@ -119,31 +122,36 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "so the cell rules also apply to its own rows"
         )
     incomplete = tuple(name for name, rows in missing.items() if rows)
-    return Site(plan, frame, choices, kept, vetoes, incomplete, tuple(notes))
+    return Site(plan, frame, choices, kept, missing, vetoes, incomplete, tuple(notes))
 
 
 def _decode(history: Collection[bytes]) -> list[Record]:
     return [row_sets.decode_record(record) for record in sorted(history)]
 
 
-def _permitted_rows(declared: RowSet, kept: RowSet, records: Sequence[Record], k: int) -> RowSet:
+def _permitted_rows(
+    plan: Plan, name: str, declared: RowSet, kept: RowSet, missing: Mapping[str, RowSet], records: Sequence[Record]
+) -> RowSet:
     """The rows of a cohort that a query may use. Once they are recorded, later records cannot change them."""
     digest = row_sets.digest(declared)
     earlier = {record.k: record.rows for record in records if record.cohort == digest}
-    if k in earlier:
-        return earlier[k]
+    if plan.k in earlier:
+        return earlier[plan.k]
     start = min(earlier.values(), key=int.bit_count, default=declared)
-    # The trimmed rows must not be few either: Table 1 on all rows describes a column's untrimmed complete cases.
-    return row_sets.trimmed(start, [declared, kept, *(record.rows for record in records)], k)
+    # Table 1 on all rows describes each column's untrimmed complete cases, which no record shows.
+    described = (kept & ~missing[column] for column in sorted(complete_in(plan.cohort(name))))
+    return row_sets.trimmed(start, [declared, kept, *described, *(record.rows for record in records)], plan.k)
 
 
-def _losses(declared: Mapping[str, RowSet], kept: RowSet, records: Sequence[Record], k: int) -> dict[str, int]:
+def _losses(
+    plan: Plan, declared: Mapping[str, RowSet], kept: RowSet, missing: Mapping[str, RowSet], records: Sequence[Record]
+) -> dict[str, int]:
     """The cohorts that would be trimmed if the next query used them, with the number of rows lost."""
     losses = {
-        rows: (rows & kept & ~_permitted_rows(rows & kept, kept, records, k)).bit_count()
-        for rows in set(declared.values())
+        name: (rows & kept & ~_permitted_rows(plan, name, rows & kept, kept, missing, records)).bit_count()
+        for name, rows in declared.items()
     }
-    return {name: losses[rows] for name, rows in declared.items() if losses[rows]}
+    return {name: lost for name, lost in losses.items() if lost}
 
 
 def _veto(declared: RowSet, kept: RowSet, k: int) -> tuple[Rule, str]:
@@ -152,7 +160,26 @@ def _veto(declared: RowSet, kept: RowSet, k: int) -> tuple[Rule, str]:
         return Rule.COHORT_SIZE, f"it has only {rows_text(declared.bit_count())}"
     if is_small(kept ^ declared, k):
         return Rule.COHORT_SIZE, f"it excludes only {rows_text((kept ^ declared).bit_count())}"
-    return Rule.COHORT_DIFFERENCE, f"it differs by fewer than {k} rows from a cohort that an earlier query used"
+    return (
+        Rule.COHORT_DIFFERENCE,
+        f"it differs by fewer than {k} rows from a column's complete cases, or a cohort that an earlier query used",
+    )
+
+
+def _remainder_notes(
+    declared: Mapping[str, RowSet], kept: RowSet, missing: Mapping[str, RowSet], records: Sequence[Record], k: int
+) -> list[str]:
+    """Warn about all - (x < t) - (x > t), which passes the checks of pairs."""
+    labels = {kept & ~rows: f"the rows that have {name!r}" for name, rows in missing.items()} | {kept: "all rows"}
+    labels |= {record.rows: "a cohort used earlier" for record in records if record.rows not in labels}
+    labels |= {rows: f"cohort {name!r}" for name, rows in reversed([*declared.items()])}
+    if (found := row_sets.small_remainder(labels, kept, k)) is None:
+        return []
+    whole, first, second = (labels[rows] for rows in found)
+    return [
+        f"subtracting {first} and {second} from {whole} leaves fewer than {k} of your rows, whose values three queries "
+        "could reveal. Unless you accept that, refuse the study"
+    ]
 
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
@@ -165,7 +192,7 @@ def _trimming_note(losses: Mapping[str, int], k: int) -> str:
 
 
 def _remedies(
-    declared: Mapping[str, RowSet], kept: RowSet, records: Sequence[Record], missing: Mapping[str, RowSet], k: int
+    plan: Plan, declared: Mapping[str, RowSet], kept: RowSet, missing: Mapping[str, RowSet], records: Sequence[Record]
 ) -> list[str]:
     """The options that clear vetoes. The drops are minimal: each is needed, and together they veto nothing new."""
 
@@ -176,9 +203,9 @@ def _remedies(
         return rows
 
     def vetoed(columns: Collection[str]) -> set[str]:
-        return set(_losses(declared, after(columns), records, k))
+        return set(_losses(plan, declared, after(columns), missing, records))
 
-    before = vetoed(())
+    before, k = vetoed(()), plan.k
     few = sorted((name for name in missing if is_small(missing[name], k)), key=lambda name: missing[name].bit_count())
     drops = few
     remaining = vetoed(drops)

@@ -219,3 +219,26 @@ def test_inexact_or_absent_cohort_names_the_amendment():
     assert unneeded_columns(CHOICES, "old_chol", ["chol"], incomplete)[0] == ()
     with pytest.raises(AnalyticsError, match=r"lepton study amend --where 'age >= 65' --complete bp$"):
         choose_cohort(CHOICES, ["bp"], {"bp"}, "old")
+
+
+def test_filter_cannot_isolate_a_row_from_the_complete_cases_of_table1():
+    plan = plan_of(COLUMNS, c=where("chol < 239"))
+
+    assert open_site(SOURCE, plan).select(Count(cohort="c")).frame.rows <= 30 - plan.k
+    assert open_site(SOURCE, plan, VETO).vetoes == {"c": Rule.COHORT_DIFFERENCE}
+
+
+@pytest.mark.parametrize(
+    ("low", "high", "warns"),
+    [
+        ("age < 40", "age > 40", True),
+        ("age <= 40", "age >= 40", True),
+        ("chol < 225", "chol > 225", True),
+        ("age < 40", "age >= 40", False),
+        ("age < 40", "age >= 46", False),
+    ],
+)
+def test_owner_is_warned_if_three_cohorts_isolate_a_row(low, high, warns):
+    site = open_site(SOURCE, plan_of(COLUMNS, low=where(low), high=where(high)))
+
+    assert any("three queries" in note for note in site.notes) == warns
