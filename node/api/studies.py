@@ -220,7 +220,7 @@ class Studies:
             cuts: New cut points, each as `COLUMN=18,40,65` or `COLUMN=FROM:TO:STEP`.
             time_grids: New survival times, in the same form.
             exposures: Columns to permit in `offset(log(column))`.
-            k: The smallest number of rows that a result may describe, at least 3.
+            k: The smallest number of rows in a cell or cohort, at least 3.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data

@@ -1,11 +1,12 @@
 """Describes studies and queries for the command line and the dashboard."""
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
+from node.analytics.spec.names import listed
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
@@ -81,8 +82,8 @@ def disclosures(study: Study) -> list[str]:
     lines = [
         f"Your daemon will answer up to {study['quota']:,} queries from {', '.join(study['analysts'])} without asking. "
         "To end that, run: lepton study withdraw " + short(study["id"]),
-        "An analyst that is no data owner gets only each query's result. Many results together can reveal more: this "
-        "is not differential privacy.",
+        "An analyst that is no data owner gets only each query's result. Two results together can reveal a row's "
+        "values: this is not differential privacy.",
         "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
         "It can also send false counts to pass the rules on pooled rows.",
     ]
@@ -94,14 +95,24 @@ def disclosures(study: Study) -> list[str]:
 def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
     rows = [
-        (name, str(getattr(new, name))) for name in ("k", "per_site_rules") if getattr(old, name) != getattr(new, name)
+        (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
+        for name in ("k", "per_site_rules")
+        if getattr(old, name) != getattr(new, name)
     ]
-    for what, before, after, texts in (
-        ("column", old.columns, new.columns, dict(column_rows(new))),
-        ("cohort", old.cohorts, new.cohorts, dict(cohort_rows(new))),
+    for what, before, after in (
+        ("column", dict(column_rows(old)), dict(column_rows(new))),
+        ("cohort", dict(cohort_rows(old)), dict(cohort_rows(new))),
     ):
-        rows += [(f"{what} {name}", texts[name]) for name in after if before.get(name) != after[name]]
+        rows += [
+            (f"{what} {name}", f"{text} (was: {before[name]})" if name in before else text)
+            for name, text in after.items()
+            if before.get(name) != text
+        ]
         rows += [(f"{what} {name}", "removed") for name in before if name not in after]
+    for name, column in new.columns.items():
+        if isinstance(column, NumericColumn) and isinstance(earlier := old.columns.get(name), NumericColumn):
+            rows += _point_changes(f"cuts of {name}", earlier.cuts, column.cuts)
+            rows += _point_changes(f"survival times of {name}", earlier.time_grid, column.time_grid)
     return rows
 
 
@@ -110,6 +121,16 @@ def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
     before, after = (dict(term_rows({**study, "sites": {}, "used": 0})) for study in (old, new))
     labels = ("purpose", "data owners", "analysts", "automatic queries", "quota", "expires")
     return [(label, f"{after[label]} (was: {before[label]})") for label in labels if before[label] != after[label]]
+
+
+def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> list[tuple[str, str]]:
+    """A definition shows only the first and last points, but moving any point slightly can isolate a row."""
+    parts = [
+        f"{verb} {listed(f'{point:.15g}' for point in sorted(points))}"
+        for verb, points in (("adds", {*new} - {*old}), ("removes", {*old} - {*new}))
+        if points
+    ]
+    return [(label, "; ".join(parts))] if old and parts else []
 
 
 def _owner(study: Study, org: str) -> str:

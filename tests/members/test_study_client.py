@@ -105,7 +105,7 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
 
         amendment = await net.synced(await net.owner.studies.amend(data="other.csv"))
         assert [each["id"] for each in (await net.owner.studies.waiting())[0]] == [amendment]
-        assert net.questions[-1].rows == (("column arm", "levels control, drug, placebo"),)
+        assert net.questions[-1].rows == (("column arm", "levels control, drug, placebo (was: levels control, drug)"),)
         await net.synced(await net.owner.studies.approve(amendment, "other.csv"))
         with pytest.raises(InvalidArgument, match="adds nothing"):
             await net.owner.studies.amend(data="other.csv")

@@ -2,7 +2,7 @@
 
 import hashlib
 import zlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from itertools import combinations
 from typing import TypeAlias
@@ -60,13 +60,15 @@ def trimmed(rows: RowSet, others: Iterable[RowSet], k: int) -> RowSet:
             return rows
 
 
-def small_remainder(sets: Iterable[RowSet], kept: RowSet, k: int) -> tuple[RowSet, RowSet, RowSet] | None:
-    """Three sets such that the first one's sums minus the others' depend on only 1 to k - 1 rows."""
-    large = [rows for rows in sets if rows.bit_count() >= k]
+def small_remainder(
+    wholes: Collection[RowSet], parts: Iterable[RowSet], kept: RowSet, k: int
+) -> tuple[RowSet, RowSet, RowSet] | None:
+    """A whole and two parts, such that its sums minus theirs depend on only 1 to k - 1 rows."""
+    large = [rows for rows in parts if rows.bit_count() >= k]
     for first, second in combinations(large, 2):
         # Two sets that partition all rows add nothing to the checks of pairs.
         if (both := first & second).bit_count() < k and first ^ second != kept:
-            for whole in large:
+            for whole in wholes:
                 if is_small((whole ^ (first | second)) | both, k):
                     return whole, first, second
     return None

@@ -173,7 +173,8 @@ def _remainder_notes(
     labels = {kept & ~rows: f"the rows that have {name!r}" for name, rows in missing.items()} | {kept: "all rows"}
     labels |= {record.rows: "a cohort used earlier" for record in records if record.rows not in labels}
     labels |= {rows: f"cohort {name!r}" for name, rows in reversed([*declared.items()])}
-    if (found := row_sets.small_remainder(labels, kept, k)) is None:
+    cohorts = dict.fromkeys([*declared.values(), *(record.rows for record in records)])
+    if (found := row_sets.small_remainder(labels, cohorts, kept, k)) is None:
         return []
     whole, first, second = (labels[rows] for rows in found)
     return [

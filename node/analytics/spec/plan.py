@@ -107,7 +107,7 @@ class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
     k: int = Field(default=K_DEFAULT, ge=K_MIN, le=K_MAX, strict=True)
-    """The smallest number of rows that a result may describe."""
+    """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)

@@ -31,7 +31,7 @@ class Analysis:
 
     @property
     def k(self) -> int:
-        """The smallest number of rows that a result may describe."""
+        """The smallest number of rows in a cell or cohort."""
         return self.plan.k if self.is_protected else 1
 
     def check_names(self) -> None:

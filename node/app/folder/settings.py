@@ -141,7 +141,7 @@ class Egress(_Strict):
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
     """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
     k_min: Annotated[int, Field(ge=1, strict=True)] = 1
-    """Each study's k, the smallest number of rows that a result may describe, must be at least this."""
+    """Each study's k, the smallest number of rows in a cell or cohort, must be at least this."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

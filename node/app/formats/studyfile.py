@@ -51,7 +51,7 @@ analysts = {analysts}  # the members that may query
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
 expires = {expires}  # the last day, in UTC
-k = {k}  # no result describes fewer rows
+k = {k}  # the smallest cell or cohort, in rows
 per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too
 
 # A column with `levels` is categorical. The first is the reference; of two, the second is the outcome or event.
