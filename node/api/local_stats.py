@@ -3,15 +3,20 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.analytics.data.amending import only_columns, with_cohort
+import numpy as np
+
+from node.analytics.data.amending import only_columns, with_cohort, with_levels
 from node.analytics.data.choices import Choices, parse_choices
+from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import local_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
+from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, Cohort, Plan
 from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Glm
 from node.api.errors import InvalidArgument
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
@@ -70,12 +75,21 @@ class LocalStats(Queries):
             codes = {name: own for name, own in choices.missing.items() if plan.column(name) and name in query.columns}
             plan, choices = only_columns(plan, query.columns), Choices(missing=codes)
         rows = read_rows(source, plan, choices, self._read_as)
+        if isinstance(query, Glm) and query.family == "poisson":
+            # The report can warn about codes only if the plan has them as levels.
+            values = rows.frame.numbers.get(query.outcome)
+            if values is not None and set(np.unique(values[rows.frame.present(query.outcome)])) == {1, 2}:
+                plan = with_levels(plan, query.outcome, ["1", "2"]) if declared is None else plan
+                rows = read_rows(source, plan, choices, self._read_as)
         needed = [name for name in query.complete_columns if name != SITE and plan.column(name)]
         incomplete = [name for name in needed if not rows.frame.present(name).all()]
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
-        return StatsResult(build_report(result, analysis), notes=rows.notes)
+        notes = tuple(rows.notes)
+        if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
+            notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)
+        return StatsResult(build_report(result, analysis), notes=notes)
 
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> Plan:
         uses = request.uses([*column_names(source, self._read_as), SITE])

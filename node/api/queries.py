@@ -87,7 +87,7 @@ class Queries(ABC):
     ) -> StatsResult:
         """Estimate Kaplan-Meier curves. `event_level` is the level of `event` that is one; by default, the second."""
         request = QueryRequest(
-            lambda _: KaplanMeier(time=time, event=event, by=by, event_level=event_level),
+            lambda _: KaplanMeier(time=time, event=event, by=by, event_level=_level(event_level)),
             columns(time, factors=[event, by]),
         )
         return await self._run(request, study, cohort)
@@ -97,14 +97,19 @@ class Queries(ABC):
         formula: str,
         *,
         ties: str = "efron",
+        event_level: str | None = None,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
     ) -> StatsResult:
-        """Fit a Cox model such as `Surv(time, event) ~ age`, stratified by site. `ties` is `efron` or `breslow`."""
+        """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
+
+        `ties` is `efron` or `breslow`. `event_level` names the event if the formula doesn't; by default, it is the
+        second of two levels.
+        """
         references = _as_text(ref)
         request = QueryRequest(
-            lambda plan: cox_query(formula, plan, ties=ties, references=references),
+            lambda plan: cox_query(formula, plan, ties=ties, event_level=_level(event_level), references=references),
             formula_columns(formula, references),
         )
         return await self._run(request, study, cohort)
@@ -112,6 +117,10 @@ class Queries(ABC):
     async def validate(self, model: Path | str, *, study: str = "") -> StatsResult:
         """Validate a training job's model on the sites' held-out rows. On a local file, `model` may also be a file."""
         return await self._validate(model, study)
+
+
+def _level(level: str | None) -> str | None:
+    return None if level is None else str(level)
 
 
 def _as_text(references: Mapping[str, str] | None) -> dict[str, str]:

@@ -43,7 +43,12 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
         variables = [variable for term in parsed.terms for variable in term]
         response = [] if parsed.response is None else [parsed.response.column]
         factors = [variable.column for variable in variables if variable.transform == "factor"]
-        factors += [*parsed.strata, *parsed.survival[-1:], *references, *(response if is_binary else ())]
+        factors += [
+            *parsed.strata,
+            *parsed.survival[-1:],
+            *references,
+            *(response if is_binary or parsed.event_level else ()),
+        ]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
         return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
 

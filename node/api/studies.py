@@ -249,7 +249,7 @@ class Studies:
                 raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
         outcome = await session.submit(studies.CONTRACT, "propose", terms)
-        return replace(outcome, notes=(*notes, *(f"Changed {label}: {text}" for label, text in changed)))
+        return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
     async def refuse(self, study: str, why: str) -> Outcome:
         """Refuse a proposed study as a data owner, which ends it. All members can read `why`."""

@@ -34,7 +34,7 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
         words += [short(value) if name == "job" else value] if isinstance(value, str) else value
     if isinstance(query, Regression):
         words.append(query.formula)
-        given = {name: value for name, value in given.items() if name not in ("time", "event")}
+        given = {name: value for name, value in given.items() if name not in ("time", "event", "event_level")}
         words += [word for name, level in query.references.items() for word in ("--ref", f"{name}={level}")]
     words += [word for name in _OPTIONS if name in given for word in (f"--{name.replace('_', '-')}", given[name])]
     return shlex.join([*words, *(["--robust"] if given.get("robust") else [])])

@@ -211,6 +211,9 @@ def cox(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
     ties: Annotated[str, typer.Option(help="The method for tied times: efron or breslow.")] = "efron",
+    event_level: Annotated[
+        str | None, typer.Option(help="The event's level, as in Surv(time, status == 2). Default: the second of two.")
+    ] = None,
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
@@ -226,7 +229,7 @@ def cox(
     """
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.cox(formula, ties=ties, ref=_references(ref), study=study, cohort=cohort)
+        return stats.cox(formula, ties=ties, event_level=event_level, ref=_references(ref), study=study, cohort=cohort)
 
     _run(context, _Source(data, missing, read_as), fit, out, json)
 

@@ -12,11 +12,13 @@ from node.analytics.spec.plan import SITE, Cohort, Plan
 def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str], requested: str | None = None) -> str:
     """The cohort that is complete in `columns` and in the fewest others. Raises `AnalyticsError` if there is none.
 
-    It has the conditions and the complete columns of the requested cohort, and no conditions if none is requested.
+    It has no conditions. A requested cohort is never replaced: if it is incomplete, the error names one that fits.
     """
     base = Cohort() if requested is None else plan.cohort(requested)
     needed = _needed(plan, [*base.complete, *columns], incomplete)
     exact = complete_in(Cohort(where=base.where, complete=needed))
+    if requested is not None and exact <= complete_in(base):
+        return requested
     alike = {name: cohort for name, cohort in plan.cohorts.items() if _conditions(cohort) == _conditions(base)}
     if not alike:
         raise AnalyticsError(f"every cohort of this study has conditions: pass --cohort with {listed(plan.cohorts)}")
@@ -25,12 +27,22 @@ def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str
         for name, cohort in alike.items()
         if exact <= complete_in(cohort)
     }
-    if not extras:
+    best = min(extras, key=lambda name: (len(extras[name]), len(alike[name].complete)), default=None)
+    if requested is not None:
+        lacking = [name for name in needed if name not in complete_in(base)]
+        remedies = [] if best is None else [f"pass {option('--cohort', best)}"]
+        if best is None or extras[best]:
+            remedies.append(f"add the exact cohort with: {_amendment(base.where, needed)}")
+        raise AnalyticsError(
+            f"cohort {requested} does not exclude the rows with missing values in {listed(lacking)}: "
+            f"{', or '.join(remedies)}"
+        )
+    if best is None:
         raise AnalyticsError(
             f"some sites have missing values in {listed(needed)}, and no cohort excludes those rows. "
             f"To add one, run: {_amendment(base.where, needed)}"
         )
-    return min(extras, key=lambda name: (len(extras[name]), name != requested, len(alike[name].complete)))
+    return best
 
 
 def unneeded_columns(

@@ -4,21 +4,25 @@ The first sum counts each group's events. The second counts events and censoring
 test uses those counts, but the result holds only the merged steps of `survival_steps`, from which the report derives
 everything else. A site that applies the cell rules to its own rows merges them before the sum. That
 would distort the test, so it is then stratified by site, in a third sum.
+
+The events of all levels add up to the rows, so queries about the common levels of a status would reveal the count of a
+rare one. No pooled level may therefore be rare. A level that is rare only at one site just bars one other as the event.
 """
 
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
-from node.analytics.queries.rules import cell_counts, is_small
+from node.analytics.queries.rules import cell_counts, exclusion, is_small
 from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts, reals
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts, reals
 
 GROUPS_MAX: Final = 64
 CELLS_MAX: Final = 200_000
@@ -62,9 +66,9 @@ class KaplanMeierProcedure(Procedure):
 
     @property
     def sizes(self) -> tuple[Size, ...]:
-        groups = len(self._groups)
+        groups, levels = len(self._groups), len(self._statuses)
         return (
-            Size(counts=groups * len(self._statuses)),
+            Size(counts=groups * levels, flags=2 * groups * levels if levels > 2 else 0),
             Size(counts=self._cells + groups + 1),
             Size(reals=groups * (groups + 1)),
         )
@@ -81,7 +85,14 @@ class KaplanMeierProcedure(Procedure):
         if (frame.numbers[self._query.time] < 0).any():
             raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
         if own_cells:
-            self._require_events(self._status_counts(frame))
+            statuses, k = self._status_counts(frame), self.analysis.k
+            self._require_events(statuses)
+            is_first = (statuses >= k).argmax(1) == self._event
+            if (
+                len(self._statuses) > 2
+                and (is_first & is_small(statuses, k).any(1) & (statuses[:, self._event] > 0)).any()
+            ):
+                raise Blocked(Rule.CELL_SIZE, self.explain_veto(Rule.CELL_SIZE))
 
     def explain_veto(self, rule: str) -> str:
         query, k = self._query, self.analysis.k
@@ -93,20 +104,30 @@ class KaplanMeierProcedure(Procedure):
             )
         if rule != Rule.CELL_SIZE:
             return ""
+        rare = ""
+        if len(self._statuses) > 2:
+            rare = (
+                f" Or another level of {query.event} is rare there, and the event is the first common one. "
+                f"To exclude a level, {exclusion(self.analysis, query.event, ['LEVEL'])}."
+            )
         if query.by == SITE:
             return (
                 f"A site has too few events for a curve of its own, which needs {k}. Omit --by for the pooled curve, "
-                "or compare the other sites in a study without it."
+                f"or compare the other sites in a study without it.{rare}"
             )
         return (
             f"A site has a group with fewer than {k} events or too few rows. Each site checks its own rows if fewer "
-            f"than three sites have rows, or the study requires it. {self._remedy}"
+            f"than three sites have rows, or the study requires it. {self._remedy}{rare}"
         )
 
     def steps(self) -> Steps[Result]:
         groups = len(self._groups)
-        statuses = (yield from counts(self.sizes[0].counts, self._summed_statuses)).reshape(groups, -1)
+        first = yield Sum(self.sizes[0], lambda frame: (self._summed_statuses(frame).ravel(), ()), self._status_flags)
+        statuses = first.counts.reshape(groups, -1)
         self._require_events(statuses)
+        if len(self._statuses) > 2:
+            has_few, has_enough = first.flags.reshape(2, groups, -1)
+            self._require_levels(has_few & ~has_enough if self.own_cells else is_small(statuses, self.analysis.k))
         totals = yield from counts(self.sizes[1].counts, self._summed_times)
         events, censored = totals[: self._cells].reshape(2, groups, -1)
         *hides_events, is_rounded = (totals[self._cells :] > 0).tolist()
@@ -157,34 +178,52 @@ class KaplanMeierProcedure(Procedure):
 
     @property
     def _remedy(self) -> str:
-        if self._query.by is None:
+        if self._query.by in (None, SITE):
             return "Choose a larger cohort with --cohort."
-        return "Omit --by, or exclude the group by a cohort: lepton study amend --cohort NAME --where CONDITION"
+        return f"Omit --by, or exclude the group: {exclusion(self.analysis, str(self._query.by), ['LEVEL'])}."
+
+    @property
+    def _subject(self) -> str:
+        return "The cohort" if self._query.by is None else f"A group of {self._query.by}"
 
     def _require_events(self, statuses: Counts) -> None:
-        """Of two levels, too few censorings need not block: `merge_steps` hides them, if there are rows to spare."""
-        k, query = self.analysis.k, self._query
-        small = is_small(statuses, k)
-        if len(self._statuses) == 2:
-            small[:, 1 - self._event] &= statuses.sum(1) < 2 * k
-        if small.any():
-            group = "The cohort" if query.by is None else f"A group of {query.by}"
+        """Too few censorings need not block: `merge_steps` hides them, if there are rows to spare."""
+        k, events, rows = self.analysis.k, statuses[:, self._event], statuses.sum(1)
+        if (is_small(events, k) | (is_small(rows - events, k) & (rows < 2 * k))).any():
+            raise Blocked(Rule.CELL_SIZE, f"{self._subject} has fewer than {k} events or censored rows. {self._remedy}")
+
+    def _require_levels(self, is_rare: NDArray[np.bool_]) -> None:
+        if rare := [level for level, each in zip(self._statuses, is_rare.any(0), strict=True) if each]:
+            name, where = self._query.event, " at every site" if self.own_cells else ""
             raise Blocked(
-                Rule.CELL_SIZE, f"{group} has fewer than {k} rows at a level of {query.event}. {self._remedy}"
+                Rule.CELL_SIZE,
+                f"{self._subject} has fewer than {self.analysis.k} rows at a level of {name}{where}. Curves for the "
+                f"other levels would reveal their number. To exclude it, {exclusion(self.analysis, name, rare)}.",
             )
 
     def _status_counts(self, frame: Frame) -> Counts:
         factors = self._query.columns[1:][::-1]
         return cell_counts(self.analysis, frame, factors).reshape(len(self._groups), -1)
 
+    def _status_flags(self, frame: Frame) -> NDArray[np.bool_]:
+        """Which levels have a few rows, and which have enough, at a site that must not send their counts."""
+        if len(self._statuses) <= 2 or not self.own_cells:
+            return np.zeros(self.sizes[0].flags, np.bool_)
+        statuses, k = self._status_counts(frame), self.analysis.k
+        return np.append(is_small(statuses, k), statuses >= k)
+
     def _summed_statuses(self, frame: Frame) -> Counts:
-        statuses = self._status_counts(frame)
-        if self.own_cells and len(self._statuses) == 2:
-            censored = statuses[:, 1 - self._event]
-            hidden = np.where(is_small(censored, self.analysis.k), self.analysis.k - censored, 0)
-            statuses[:, self._event] -= hidden
-            statuses[:, 1 - self._event] += hidden
-        return statuses
+        """A site that checks its own cells sends all its censored rows under one level."""
+        statuses, k = self._status_counts(frame), self.analysis.k
+        if not self.own_cells:
+            return statuses
+        rows = statuses.sum(1)
+        censored = rows - statuses[:, self._event]
+        censored[is_small(censored, k)] = k
+        summed = np.zeros_like(statuses)
+        summed[:, self._event - 1] = censored
+        summed[:, self._event] = rows - censored
+        return summed
 
     def _summed_times(self, frame: Frame) -> Counts:
         """The counts by status, group and time, then whether each group hides events, and any time is rounded."""

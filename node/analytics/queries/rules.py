@@ -1,6 +1,7 @@
 """The cell rule, which all queries share: a cell has no rows, or at least k."""
 
 import math
+import shlex
 from collections.abc import Sequence
 
 import numpy as np
@@ -21,6 +22,16 @@ def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
     """Raise `Blocked` if a cell is small. `what` starts the message, and `remedy` is a sentence."""
     if is_small(counts, k).any():
         raise Blocked(Rule.CELL_SIZE, f"{what} has a cell with fewer than {k} rows. {remedy}")
+
+
+def exclusion(analysis: Analysis, column: str, levels: Sequence[str]) -> str:
+    """The commands that run the query without these levels of a column."""
+    name = column if column.replace(".", "_").isidentifier() else f"`{column}`"
+    cohort = analysis.plan.cohort(analysis.query.cohort)
+    values = (level if level.isalnum() else f"'{level}'" if '"' in level else f'"{level}"' for level in levels)
+    words = [word for text in (*cohort.where, *(f"{name} != {each}" for each in values)) for word in ("--where", text)]
+    words += [word for each in cohort.complete if each != column for word in ("--complete", each)]
+    return f"run `lepton study amend --cohort NAME {shlex.join(words)}`, and pass --cohort NAME"
 
 
 def cell_counts(analysis: Analysis, frame: Frame, factors: Sequence[str]) -> NDArray[np.int64]:

@@ -23,7 +23,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     fitted, null = finite(result["log_likelihood"]), finite(result["null_log_likelihood"])
     count = f"all but fewer than {analysis.k}" if events is None else f"{events:,}"
     facts = [
-        ("Event", f"{describe_event(analysis.plan, query, query.event)}, in {count} rows"),
+        ("Event", f"{describe_event(analysis.plan, query)}, in {count} rows"),
         ("Strata", ", ".join([SITE, *query.strata])),
         ("Ties", query.ties.capitalize()),
     ]

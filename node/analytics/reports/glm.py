@@ -5,9 +5,9 @@ import math
 from node.analytics.reports.numbers import fixed, number
 from node.analytics.reports.regression import Style, describe_event, finite, model_report
 from node.analytics.reports.report import Report
-from node.analytics.spec.formula.levels import declared_levels, is_factor
+from node.analytics.spec.formula.levels import declared_levels, has_event, level_numbers
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Glm
+from node.analytics.spec.regression import Glm, comparison
 from node.analytics.sums.procedure import Result
 
 _EXACT = 1e-20
@@ -23,14 +23,17 @@ def report(result: Result, analysis: Analysis) -> Report:
     deviance, null, aic = (finite(result[key]) for key in ("deviance", "null_deviance", "aic"))
     df, df_null = int(result["df_residual"]), int(result["df_null"])
     events = None if result["events"] is None else int(result["events"])
-    is_binary = len(declared_levels(plan, name)) == 2
+    is_binary = len(declared_levels(plan, name)) == 2 or query.event_level is not None
     json = {"family": query.family, "robust": query.robust, "events": events, "deviance": deviance}
     json |= {"df_residual": df, "null_deviance": null, "df_null": df_null, "aic": aic}
 
     facts, warnings = [], []
-    if query.family == "binomial" or is_factor(plan, query.response):
-        facts.append(
-            ("Outcome", describe_event(plan, query, name) + ("" if events is None else f", in {events:,} rows"))
+    if has_event(plan, query):
+        facts.append(("Outcome", describe_event(plan, query) + ("" if events is None else f", in {events:,} rows")))
+    elif query.family == "poisson" and set(level_numbers(declared_levels(plan, name))) == {1, 2}:
+        warnings.append(
+            f"{name} has only the values 1 and 2, which are fitted as counts, as in R. If they are codes and 2 is the "
+            f"event, write the outcome as {comparison(name, '2')}."
         )
     if deviance is not None:
         errors = "robust (HC0 sandwich)" if query.robust else "model-based"

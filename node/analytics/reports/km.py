@@ -103,7 +103,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     )
     title = f"Kaplan-Meier estimate of {result['time']}" + (f" by {result['by']}" if result["by"] else "")
     tables = (
-        _median_table(heading, curves, is_merged=rows_per_step > 1),
+        _median_table(heading, curves, is_merged=rows_per_step > 1, is_rough=result["is_merged_by_site"]),
         _time_table(heading, curves, ticks[1:]),
         _step_table(heading, curves),
     )
@@ -153,7 +153,7 @@ def _series(curve: _Curve, by: str | None) -> Series:
     return Series(curve.label if by in (None, SITE) else f"{by} = {curve.label}", *zip(*points, strict=True))
 
 
-def _median_table(heading: str, curves: list[_Curve], *, is_merged: bool) -> Table:
+def _median_table(heading: str, curves: list[_Curve], *, is_merged: bool, is_rough: bool) -> Table:
     rows = []
     for curve in curves:
         events = count_cell(curve.group["events"])
@@ -163,7 +163,8 @@ def _median_table(heading: str, curves: list[_Curve], *, is_merged: bool) -> Tab
             low, high = curve.outer_limits
             medians.append(text_cell(NOT_REACHED if low is None else f"{plain(low)} to {_time_text(high)}"))
         rows.append((text_cell(curve.label), count_cell(curve.group["rows"]), events, *medians))
-    header = (heading, "n", "events", "median", "95% CI low", "95% CI high", *(["widened CI"] if is_merged else []))
+    median = "approximate median" if is_rough else "median"
+    header = (heading, "n", "events", median, "95% CI low", "95% CI high", *(["widened CI"] if is_merged else []))
     return Table("Median survival", header, tuple(rows))
 
 
@@ -214,6 +215,11 @@ def _describe_resolution(result: Result, spacing: str) -> str:
 
 def _warnings(result: Result, curves: list[_Curve], grid: tuple[float, ...], end: float) -> tuple[str, ...]:
     warnings, rows = [], result["rows_per_step"]
+    if result["is_merged_by_site"] and any(curve.medians[0] is not None for curve in curves):
+        warnings.append(
+            "The medians are approximate, and differ from R's on the pooled rows, because each site merged its own "
+            "rows into steps. They can be off by a step or more, and groups can change order. Report the widened CI."
+        )
     for curve in curves:
         name = "The cohort" if result["by"] is None else f"Group {curve.label}"
         if not curve.group["events"]:

@@ -8,7 +8,7 @@ from scipy import special
 
 from node.analytics.reports.numbers import estimate_cells, number_cell, p_cell, text_cell
 from node.analytics.reports.report import Estimate, Forest, Report, Table
-from node.analytics.spec.formula.levels import declared_levels, event_level, is_factor, level_labels
+from node.analytics.spec.formula.levels import declared_levels, event_code, is_factor, level_labels
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.regression import Cox, Glm, quote
 from node.analytics.sums.procedure import Result
@@ -66,9 +66,9 @@ def model_report(
     )
 
 
-def describe_event(plan: Plan, query: Glm | Cox, name: str) -> str:
+def describe_event(plan: Plan, query: Glm | Cox) -> str:
     """Which level of an outcome is modelled, such as `disease = 1`."""
-    return f"{name} = {level_labels(declared_levels(plan, name))[event_level(plan, name, query.references.get(name))]}"
+    return f"{query.outcome} = {level_labels(declared_levels(plan, query.outcome))[event_code(plan, query)]}"
 
 
 def finite(value: float | None) -> float | None:

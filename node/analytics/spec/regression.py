@@ -26,6 +26,7 @@ _LABELS: Final = {
     "factor": "factor({})",
 }
 _SYNTACTIC: Final = re.compile(r"(?:[^\W\d_]|\.(?!\d))[\w.]*")
+_LITERAL: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?|TRUE|FALSE")
 _RESERVED: Final = re.compile(r"if|else|repeat|while|function|for|in|next|break|TRUE|FALSE|NULL|Inf|NaN|NA")
 
 
@@ -34,6 +35,14 @@ def quote(column: str) -> str:
     if _SYNTACTIC.fullmatch(column) and not _RESERVED.fullmatch(column):
         return column
     return "`" + column.replace("\\", "\\\\").replace("`", "\\`") + "`"
+
+
+def comparison(column: str, level: str | None) -> str:
+    """An outcome as R writes it: `status == 2`, `status == "dead"`, or without a level the plain column."""
+    if level is None:
+        return quote(column)
+    mark = "" if _LITERAL.fullmatch(level) else "'" if '"' in level else '"'
+    return f"{quote(column)} == {mark}{level}{mark}"
 
 
 class Variable(Strict):
@@ -69,6 +78,13 @@ class Regression(BaseQuery):
     """In R's order: main effects first."""
     references: dict[Name, Name] = Field(default_factory=dict, max_length=TERMS_MAX)
     """Reference levels other than the first."""
+    event_level: Name | None = None
+    """The level in an outcome such as `status == 2`. All other levels count as 0, or as censored."""
+
+    @property
+    def outcome(self) -> str:
+        """The response, or the event of a Cox model."""
+        return self.outcome_columns[-1]
 
     @property
     def variables(self) -> tuple[Variable, ...]:
@@ -111,7 +127,8 @@ class Glm(Regression):
     def formula(self) -> str:
         parts = [*([] if self.intercept else ["0"]), *map(term_label, self.terms)]
         offset = [] if self.exposure is None else [f"offset(log({quote(self.exposure)}))"]
-        return f"{self.response.label} ~ {' + '.join(parts + offset) or '1'}"
+        left = self.response.label if self.event_level is None else f"I({comparison(self.outcome, self.event_level)})"
+        return f"{left} ~ {' + '.join(parts + offset) or '1'}"
 
 
 class Cox(Regression):
@@ -138,4 +155,5 @@ class Cox(Regression):
     def formula(self) -> str:
         strata = f"strata({', '.join(['site', *map(quote, self.strata)])})"
         right = " + ".join([*map(term_label, self.terms), strata])
-        return f"Surv({', '.join(map(quote, self.outcome_columns))}) ~ {right}"
+        times = ", ".join(map(quote, self.outcome_columns[:-1]))
+        return f"Surv({times}, {comparison(self.event, self.event_level)}) ~ {right}"

@@ -11,6 +11,8 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.design import base_values
+from node.analytics.spec.formula.levels import event_code, level_numbers
+from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Term, Variable, quote, term_label
 from node.analytics.sums.frame import Frame
@@ -37,12 +39,23 @@ class Cells:
     """Whether only the events of a Cox model count."""
     is_joint: bool = False
     """Whether the threshold is `JOINT_ROWS_MIN` instead of k."""
+    has_all_levels: bool = False
+    """Whether an outcome such as `status == 2` has a cell for each level, instead of its two classes."""
     problem: str = field(default="", compare=False)
     """The message for a small cell, in which FEW stands for the threshold."""
 
     def size(self, analysis: Analysis) -> int:
         """The number of cells."""
-        return math.prod(len(analysis.levels(factor)) for factor in self.factors)
+        return math.prod(
+            2 if _is_compared(analysis, name) and not self.has_all_levels else len(analysis.levels(name))
+            for name in self.factors
+        )
+
+    def rare_levels(self, analysis: Analysis, is_rare: NDArray[np.bool_]) -> list[str]:
+        """The levels that a cohort could exclude, if the cells are those of one column."""
+        if len(self.factors) != 1 or self.numbers or self.factors[0] == SITE or self.size(analysis) <= 2:
+            return []
+        return [level for level, each in zip(analysis.levels(self.factors[0]), is_rare, strict=True) if each]
 
     def count(self, analysis: Analysis, frame: Frame, events: NDArray[np.bool_] | None) -> NDArray[np.intp]:
         """A site's rows in each cell."""
@@ -56,14 +69,18 @@ class Cells:
                 chosen = chosen & (values != (_usual(values) if self.is_centred else 0))
         if not self.factors:
             return np.array([np.count_nonzero(chosen)])
-        return np.bincount(cell_codes(analysis, frame, self.factors)[chosen], minlength=self.size(analysis))
+        codes = frame.codes[self.factors[0]] if self.has_all_levels else cell_codes(analysis, frame, self.factors)
+        return np.bincount(codes[chosen], minlength=self.size(analysis))
 
 
 def cell_codes(analysis: Analysis, frame: Frame, factors: tuple[str, ...]) -> NDArray[np.intp]:
     """Each row's combination of levels."""
     codes = np.zeros(frame.rows, np.intp)
     for factor in factors:
-        codes = codes * len(analysis.levels(factor)) + frame.codes[factor]
+        if _is_compared(analysis, factor):
+            codes = codes * 2 + (frame.codes[factor] == event_code(analysis.plan, _model(analysis)))
+        else:
+            codes = codes * len(analysis.levels(factor)) + frame.codes[factor]
     return codes
 
 
@@ -82,6 +99,10 @@ def model_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
 
 
 def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+    if _is_compared(analysis, query.outcome):
+        # The sums over all levels add up to the cohort's, so those over a rare one are a difference of queries.
+        problem = f"A level of {query.outcome} has FEW rows, which models of its other levels would reveal."
+        yield Cells((query.outcome,), has_all_levels=True, problem=problem)
     if isinstance(query, Cox):
         # An event with nobody else at risk adds nothing to the sums, so it hides nobody.
         yield Cells((), are_events=True, problem="The cohort has FEW events with others at risk. Use a larger cohort.")
@@ -102,12 +123,13 @@ def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
 def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
     for variable in query.variables:
         name = variable.column
-        if analysis.is_numeric(name):
+        if _is_number(analysis, name):
             problem = f"{name} is constant except in FEW rows. Remove it from the model."
             yield Cells((), (variable,), is_centred=True, problem=problem)
             yield from _function_cells(analysis, name, [each for each in query.variables if each.column == name])
         else:
-            yield Cells((name,), problem=f"A level of {name} has FEW rows. Remove it from the model, or {_MERGE}.")
+            problem = f"A level of {name} has FEW rows. Remove {variable.label} from the model, or {_MERGE}."
+            yield Cells((name,), problem=problem)
     for term in query.terms:
         factors, numbers = _split(analysis, term)
         label = term_label(term)
@@ -123,7 +145,7 @@ def _function_cells(analysis: Analysis, name: str, variables: list[Variable]) ->
 
     The plain column always counts, since another query can supply its sums.
     """
-    if not analysis.is_numeric(name):
+    if not _is_number(analysis, name):
         yield Cells((name,), problem=f"A level of {name} has FEW rows. Use the plain column.")
     elif (functions := len({"none", *(each.transform for each in variables)})) > 1:
         problem = f"{name} has FEW rows outside its {functions} most frequent values. Use the plain column."
@@ -184,13 +206,32 @@ def _group_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
 
 
 def _split(analysis: Analysis, term: Term) -> tuple[tuple[str, ...], tuple[Variable, ...]]:
-    """A term's categorical columns, even those that it uses as numbers, and its other variables."""
-    factors = sorted({variable.column for variable in term if not analysis.is_numeric(variable.column)})
+    """A term's columns that form cells, and its other variables."""
+    factors = sorted({variable.column for variable in term if not _is_number(analysis, variable.column)})
     return tuple(factors), tuple(variable for variable in term if variable.column not in factors)
 
 
+def _model(analysis: Analysis) -> Glm | Cox:
+    assert isinstance(analysis.query, Glm | Cox)
+    return analysis.query
+
+
+def _is_number(analysis: Analysis, name: str) -> bool:
+    """Whether the model uses a column only as a number, however the plan declares it. Two values form two cells."""
+    if analysis.is_numeric(name):
+        return True
+    is_factor = name == SITE or Variable(column=name, transform="factor") in _model(analysis).variables
+    return not is_factor and len(level_numbers(analysis.levels(name))) > 2
+
+
+def _is_compared(analysis: Analysis, name: str) -> bool:
+    """Whether a column is the outcome, and its several levels count as two classes."""
+    query = _model(analysis)
+    return name == query.outcome and query.event_level is not None and len(analysis.levels(name)) > 2
+
+
 def _is_binary(analysis: Analysis, name: str) -> bool:
-    return not analysis.is_numeric(name) and len(analysis.levels(name)) == 2
+    return not analysis.is_numeric(name) and (len(analysis.levels(name)) == 2 or _is_compared(analysis, name))
 
 
 def _usual(values: NDArray[np.float64]) -> float:

@@ -13,7 +13,7 @@ from node.analytics.queries.regression.design import Design
 from node.analytics.queries.regression.model import ModelProcedure
 from node.analytics.queries.regression.newton import NullSums, Objective, PointSums, fit
 from node.analytics.queries.regression.risk_sets import RiskSets
-from node.analytics.spec.formula.levels import event_level
+from node.analytics.spec.formula.levels import event_code
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox
 from node.analytics.sums.frame import Frame
@@ -33,7 +33,7 @@ class CoxProcedure(ModelProcedure):
         census = yield from self._take_census()
         events = round(census.totals[0])
         if not events:
-            raise AnalyticsError("The cohort has no events. Choose another, or name the censored level with --ref.")
+            raise AnalyticsError("The cohort has no events. Choose another, or another --event-level.")
         found = yield from fit(_CoxObjective(analysis, self._query, census.design), is_protected=analysis.is_protected)
         return self._describe(census.design, found) | {
             # With the number of rows, it would give away a small number of censored ones.
@@ -101,9 +101,7 @@ class _CoxObjective(Objective):
 
 
 def _is_event(analysis: Analysis, query: Cox, frame: Frame) -> NDArray[np.bool_]:
-    return np.asarray(
-        frame.codes[query.event] == event_level(analysis.plan, query.event, query.references.get(query.event))
-    )
+    return np.asarray(frame.codes[query.event] == event_code(analysis.plan, query))
 
 
 def _strata(analysis: Analysis, query: Cox, frame: Frame) -> Iterator[tuple[NDArray[np.intp], RiskSets]]:

@@ -18,7 +18,7 @@ from node.analytics.queries.regression.newton import (
     fit,
     has_enough_rows,
 )
-from node.analytics.spec.formula.levels import event_level, is_factor
+from node.analytics.spec.formula.levels import event_code, has_event
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Family, Glm
@@ -183,10 +183,8 @@ class _GlmObjective(Objective):
 
 
 def _response(analysis: Analysis, query: Glm, frame: Frame, rows: Rows, exponent: int) -> Array:
-    name = query.response.column
-    if query.family == "binomial" or is_factor(analysis.plan, query.response):
-        event = event_level(analysis.plan, name, query.references.get(name))
-        return np.where(frame.codes[name][rows] == event, 1.0, 0.0)
+    if has_event(analysis.plan, query):
+        return np.where(frame.codes[query.outcome][rows] == event_code(analysis.plan, query), 1.0, 0.0)
     return scaled_values(analysis, query.response, frame, rows, exponent)
 
 

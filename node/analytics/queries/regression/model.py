@@ -13,7 +13,7 @@ from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.cells import JOINT_ROWS_MIN, Cells, model_cells
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.newton import BASIS_ROUNDS_MAX, ITERATIONS_MAX, Fit, sum_sizes
-from node.analytics.queries.rules import is_small
+from node.analytics.queries.rules import exclusion, is_small
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import is_factor
 from node.analytics.spec.plan import K_MIN, SITE
@@ -100,7 +100,13 @@ class ModelProcedure(Procedure):
                 f"With `site` in the model, every site needs {k} rows, or none, in each outcome class and each level "
                 f"of a factor, and three rows per parameter. To keep the adjustment for site, {'; or '.join(remedies)}."
                 " The last two don't help if the outcome itself is rare at a site. Without `site`, only the pooled "
-                "rows count."
+                f"rows count.{self._explain_levels()}"
+            )
+        if rule == Rule.CELL_SIZE:
+            return (
+                f"A site has a cell with fewer than {self.analysis.k} rows, in the outcome or a term. Each site checks "
+                "its own cells if fewer than three sites have rows, or the study requires it. Remove terms, or use a "
+                f"larger cohort.{self._explain_levels()}"
             )
         return ""
 
@@ -175,8 +181,11 @@ class ModelProcedure(Procedure):
         analysis = self.analysis
         for cells, table in counts.items():
             least = min(analysis.k, JOINT_ROWS_MIN) if cells.is_joint else analysis.k
-            if is_small(table, least).any():
-                raise Blocked(Rule.CELL_SIZE, cells.problem.replace(" FEW ", f" fewer than {least} "))
+            if (is_rare := is_small(table, least)).any():
+                message = cells.problem.replace(" FEW ", f" fewer than {least} ")
+                if rare := cells.rare_levels(analysis, is_rare):
+                    message += f" To exclude the rare level, {exclusion(analysis, cells.factors[0], rare)}."
+                raise Blocked(Rule.CELL_SIZE, message)
         factors = [variable.column for variable in self._model.variables if is_factor(analysis.plan, variable)]
         present = {name: np.flatnonzero(counts[Cells((name,))]).tolist() for name in factors}
         design = Design(analysis, self._model, present, exponents)
@@ -196,6 +205,19 @@ class ModelProcedure(Procedure):
             first = self.analysis.levels(name)[levels[0]]
             if (reference := self._model.references.get(name, first)) != first:
                 raise AnalyticsError(f"Level {reference} of {name} has no rows in this cohort. Choose another --ref.")
+
+    def _explain_levels(self) -> str:
+        """A veto cannot say which column has a rare level, so this lists the candidates."""
+        analysis = self.analysis
+        names = dict.fromkeys(
+            cells.factors[0]
+            for cells in self._cells
+            if cells.rare_levels(analysis, np.ones(cells.size(analysis), np.bool_))
+        )
+        if not names:
+            return ""
+        column = next(iter(names)) if len(names) == 1 else "COLUMN"
+        return f" To exclude a rare level of {' or '.join(names)}, {exclusion(analysis, column, ['LEVEL'])}."
 
     def _explain_domain(self) -> str:
         needs = self._requirements() + [

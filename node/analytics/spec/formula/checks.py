@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.formula.levels import declared_levels, is_factor, level_numbers
+from node.analytics.spec.formula.levels import declared_levels, has_event, is_factor, level_numbers
 from node.analytics.spec.formula.syntax import unknown_column
+from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, NumericColumn, Plan
-from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, quote, term_label
+from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, comparison, quote, term_label
 
 
 def check_model(query: Glm | Cox, plan: Plan) -> None:
@@ -20,12 +21,20 @@ def check_model(query: Glm | Cox, plan: Plan) -> None:
         _check_variable(variable, plan)
         if variable.column in query.outcome_columns and not (isinstance(query, Cox) and variable.column == query.start):
             raise AnalyticsError(f"{variable.column} is on both sides of the formula. Remove it from the right.")
+    if query.event_level is not None:
+        check_event_level(plan, query.outcome, query.event_level)
     if isinstance(query, Glm):
         _check_glm(query, plan)
     else:
         _check_cox(query, plan)
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
+
+
+def check_event_level(plan: Plan, name: str, level: str) -> None:
+    """Raise `AnalyticsError` unless the outcome has this level."""
+    if level not in (levels := _outcome_levels(plan, name)):
+        raise AnalyticsError(f"{name} has no level {level[:100]!r}. Choose from: {listed(levels)}.")
 
 
 def check_terms(terms: Sequence[Term]) -> None:
@@ -58,15 +67,18 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     _check_variable(response, plan)
     if not (query.terms or query.intercept):
         raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
+    if query.event_level is not None and response.transform != "none":
+        raise AnalyticsError(f"{response.label} cannot be compared with a level. Use the plain column.")
     if query.family == "binomial":
-        _require_two_levels(plan, response.column, "The outcome of a binomial model")
+        _require_event(plan, query)
     if response.transform not in {"gaussian": ("none", "log", "sqrt"), "binomial": ("none", "factor")}.get(
         query.family, ("none",)
     ):
         raise AnalyticsError(f"A {query.family} model cannot have the outcome {response.label}. Use the plain column.")
-    if is_factor(plan, response) and len(levels) != 2:
+    if is_factor(plan, response) and len(levels) != 2 and query.event_level is None:
+        one = f"To model one level, write {comparison(response.column, levels[-1])}. " if levels else ""
         raise AnalyticsError(
-            f"The outcome must be numeric or have two levels, unlike {response.column}. "
+            f"The outcome must be numeric or have two levels, unlike {response.column}. {one}"
             "To compare its levels between groups, use `lepton stats crosstab`."
         )
     if query.exposure is not None:
@@ -86,7 +98,7 @@ def _check_cox(query: Cox, plan: Plan) -> None:
     for name in query.outcome_columns[:-1]:
         if not isinstance(plan.columns.get(name), NumericColumn):
             raise AnalyticsError(f"{name} is not numeric, so it cannot be a time. The order is Surv(time, event).")
-    _require_two_levels(plan, query.event, "The event")
+    _require_event(plan, query)
     if query.start == query.time:
         raise AnalyticsError("Surv(start, stop, event) needs two different times.")
     if len({SITE, query.event, *query.strata}) < len(query.strata) + 2:
@@ -96,21 +108,29 @@ def _check_cox(query: Cox, plan: Plan) -> None:
             raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
 
 
-def _require_two_levels(plan: Plan, name: str, what: str) -> None:
-    if len(levels := declared_levels(plan, name)) != 2:
-        found = "is numeric" if isinstance(plan.columns.get(name), NumericColumn) else f"has {len(levels) or 'more'}"
+def _require_event(plan: Plan, query: Glm | Cox) -> None:
+    name = query.outcome
+    if len(levels := _outcome_levels(plan, name)) != 2 and query.event_level is None:
         raise AnalyticsError(
-            f"{what} must have two levels, but {name} {found}. Choose another column. If it holds only two "
-            f"numbers, declare them with `lepton study amend --level {name}=0 --level {name}=1`."
+            f"{name} does not have two levels, so name the event in the formula, as in "
+            f"{comparison(name, levels[-1])}. Its levels are: {listed(levels)}."
         )
+
+
+def _outcome_levels(plan: Plan, name: str) -> tuple[str, ...]:
+    if name == SITE:
+        raise AnalyticsError("site cannot be the outcome. Choose another column.")
+    if not (levels := declared_levels(plan, name)):
+        raise AnalyticsError(
+            f"An event needs levels, but {name} is numeric. Choose another column. If it holds a few codes, declare "
+            f"them with `lepton study amend --level {name}=VALUE`, repeating the option for each."
+        )
+    return levels
 
 
 def _check_reference(query: Glm | Cox, plan: Plan, name: str, level: str) -> None:
     levels = declared_levels(plan, name)
-    if isinstance(query, Cox):
-        is_outcome = name == query.event
-    else:
-        is_outcome = name == query.response.column and (query.family == "binomial" or is_factor(plan, query.response))
+    is_outcome = name == query.outcome and has_event(plan, query) and query.event_level is None
     if not (is_outcome or any(each.column == name and is_factor(plan, each) for each in query.variables)):
         is_number = any(each.column == name for each in query.variables)
         advice = f"Write factor({quote(name)}) in the formula." if is_number else "Remove this --ref."

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from node.analytics.spec.plan import SITE, CategoricalColumn, Plan
-from node.analytics.spec.regression import Variable
+from node.analytics.spec.regression import Cox, Glm, Variable
 
 _NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
 _LOGICAL: Final = dict.fromkeys(("F", "FALSE", "False", "false"), 0.0) | dict.fromkeys(
@@ -49,6 +49,24 @@ def is_factor(plan: Plan, variable: Variable) -> bool:
     return variable.column == SITE or (bool(levels) and (is_logical(levels) or not level_numbers(levels)))
 
 
-def event_level(plan: Plan, name: str, reference: str | None) -> int:
-    """Which of an outcome's two levels is the event: the second, unless that is the reference."""
-    return 0 if reference == declared_levels(plan, name)[1] else 1
+def has_event(plan: Plan, query: Glm | Cox) -> bool:
+    """Whether the outcome is one level against the rest, and not a number."""
+    if isinstance(query, Cox) or query.event_level is not None:
+        return True
+    return query.family == "binomial" or is_factor(plan, query.response)
+
+
+def event_code(plan: Plan, query: Glm | Cox) -> int:
+    """The outcome's level that is the event: the named one, or else the second unless that is the reference."""
+    levels = declared_levels(plan, query.outcome)
+    if query.event_level is not None:
+        return levels.index(query.event_level)
+    return 0 if query.references.get(query.outcome) == levels[1] else 1
+
+
+def declared_spelling(levels: Sequence[str], text: str) -> str:
+    """The level that a user means, which may be `1.0` or `true` where results print `1` or `TRUE`."""
+    if text in levels:
+        return text
+    number = float(text) if _NUMBER.fullmatch(text) else _LOGICAL.get(text)
+    return next((level for level, own in zip(levels, level_numbers(levels), strict=False) if own == number), text)

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import cast, get_args
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.formula.checks import check_model, check_terms
-from node.analytics.spec.formula.levels import declared_levels, level_labels
+from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
+from node.analytics.spec.formula.levels import declared_levels, declared_spelling
 from node.analytics.spec.formula.syntax import Formula, parse_formula, unknown_column
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties
@@ -38,6 +38,7 @@ def glm_query(
         terms=parsed.terms,
         exposure=parsed.exposure,
         robust=robust,
+        event_level=_event_level(plan, parsed.response.column, parsed.event_level),
         references=_declared(references or {}, plan),
     )
     check_model(query, plan)
@@ -45,7 +46,13 @@ def glm_query(
 
 
 def cox_query(
-    formula: str, plan: Plan, *, ties: str = "efron", references: Mapping[str, str] | None = None, cohort: str = "all"
+    formula: str,
+    plan: Plan,
+    *,
+    ties: str = "efron",
+    event_level: str | None = None,
+    references: Mapping[str, str] | None = None,
+    cohort: str = "all",
 ) -> Cox:
     """The query for a formula such as `Surv(time, event) ~ age + strata(sex)`. Raises `AnalyticsError`."""
     if ties not in get_args(Ties):
@@ -63,6 +70,8 @@ def cox_query(
             f"{stratified[0].label} is both a term and a stratum, so it has no effect to estimate. "
             "Remove one of the two. For an effect in each stratum, write x:g + strata(g)."
         )
+    if event_level is not None and parsed.event_level is not None:
+        raise AnalyticsError("The formula already names the event's level. Remove --event-level.")
     *start, time, event = parsed.survival
     # coxph rebuilds the formula without its strata, so variables are ordered by their first mention in the terms.
     order = list(dict.fromkeys(variable for term in parsed.terms for variable in term))
@@ -71,6 +80,7 @@ def cox_query(
         start=start[0] if start else None,
         time=time,
         event=event,
+        event_level=_event_level(plan, event, parsed.event_level or event_level),
         terms=tuple(tuple(sorted(term, key=order.index)) for term in parsed.terms),
         strata=strata,
         ties=cast(Ties, ties),
@@ -86,14 +96,21 @@ def _parse(formula: str, plan: Plan) -> Formula:
     return parsed
 
 
+def _event_level(plan: Plan, name: str, text: str | None) -> str | None:
+    if text is None:
+        return None
+    level = declared_spelling(declared_levels(plan, name), text)
+    check_event_level(plan, name, level)
+    return level
+
+
 def _declared(references: Mapping[str, str], plan: Plan) -> dict[str, str]:
-    """The references in the plan's spelling, which may be `1.0` or `true` where results print `1` or `TRUE`."""
+    """The references in the plan's spelling."""
     declared = {}
     for name, level in sorted(references.items()):
         if name != SITE and name not in plan.columns:
             raise AnalyticsError(unknown_column(name, [*plan.columns, SITE]))
         if not (0 < len(level) <= 100 and level.isprintable()):
             raise AnalyticsError(f"The reference of {name} is not a level. Write --ref COLUMN=LEVEL.")
-        levels = declared_levels(plan, name)
-        declared[name] = dict(zip(level_labels(levels), levels, strict=True)).get(level, level)
+        declared[name] = declared_spelling(declared_levels(plan, name), level)
     return declared

@@ -1,6 +1,7 @@
 """Parses a formula into terms, by R's rules. The text is never evaluated.
 
-formula     = call "~" sum
+formula     = (variable | event | "Surv(" names "," event ")") "~" sum
+event       = name ["==" level] | ["I"] "(" name "==" level ")"
 sum         = ["+" | "-"] product {("+" | "-") product}
 product     = interaction {"*" interaction}
 interaction = power {":" power}
@@ -20,10 +21,11 @@ from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transfor
 FORMULA_LENGTH_MAX: Final = 10_000
 _NESTING_MAX: Final = 20
 _EXCERPT_MARGIN: Final = 50
-_TOKEN: Final = re.compile(r"`(?:[^`\\]|\\.)*`|%\w*%|\*\*|[\w.]+|\S")
+_TOKEN: Final = re.compile(r"""`(?:[^`\\]|\\.)*`|==\s*(?:"[^"]+"|'[^']+'|-?[\w.]+)|%\w*%|\*\*|[\w.]+|\S""")
 _FUNCTIONS: Final[dict[str, Transform]] = {"log": "log", "sqrt": "sqrt", "factor": "factor"}
 _POWERS: Final[dict[str, Transform]] = {"2": "square", "3": "cube"}
 _DERIVE: Final = "To use another expression, add it to each site's data as a column, and amend the study."
+_COMPARISON: Final = "Only the outcome can be a comparison, and only with one level, as in status == 2."
 _CURVE: Final = "For a curve, write x + I(x^2) + I(x^3)."
 _MIXED: Final = "Random effects and clusters are not supported. Add site as a fixed effect."
 _REMEDIES: Final = {
@@ -33,7 +35,7 @@ _REMEDIES: Final = {
     "|": _MIXED,
     "`": "Close the name with another backtick.",
     **dict.fromkeys(("'", '"'), "Put a name with spaces in backticks, such as `blood pressure`."),
-    **dict.fromkeys(("=", "<", ">", "!"), "To select rows, use a cohort. " + _DERIVE),
+    **dict.fromkeys(("=", "<", ">", "!"), f"{_COMPARISON} To select rows, use a cohort. {_DERIVE}"),
 }
 _FUNCTION_REMEDIES: Final = {
     **dict.fromkeys(("poly", "ns", "bs", "rcs", "s", "pspline"), _CURVE),
@@ -57,6 +59,7 @@ class Formula:
 
     response: Variable | None = None
     survival: tuple[str, ...] = ()
+    event_level: str | None = None
     terms: tuple[Term, ...] = ()
     intercept: bool = True
     exposure: str | None = None
@@ -96,6 +99,8 @@ class _Parser:
             self._fail("The formula needs an outcome, as in: outcome ~ age + sex.")
         if self._peek() == "Surv" and self._peek(1) == "(":
             formula.survival = self._survival()
+        elif column := self._comparison():
+            formula.response = Variable(column=column)
         else:
             formula.response = self._variable()
         self._expect("~", "A formula has one outcome, as in: outcome ~ age + sex.")
@@ -109,14 +114,30 @@ class _Parser:
         start, self._at = self._at, self._at + 2
         advice = (
             "Write Surv(time, event) or Surv(start, stop, event), with plain columns. "
-            "The event is the column's second level; --ref COLUMN=LEVEL names the censored one."
+            "The event is the column's second level, or the one that you name, as in Surv(time, status == 2)."
         )
         if self._peek(1) == "=":
             self._fail(advice)
-        names = self._names(advice)
+        names = [self._name(advice)]
+        while self._formula.event_level is None and self._accept(","):
+            names.append(self._comparison() or self._name(advice))
+        if not self._accept(")"):
+            self._fail(advice)
         if len(names) not in (2, 3):
             self._fail(advice, start)
-        return names
+        return tuple(names)
+
+    def _comparison(self) -> str | None:
+        """If an outcome such as `status == 2` is next, record its level and return its column."""
+        opening = 2 if (self._peek(), self._peek(1)) == ("I", "(") else int(self._peek() == "(")
+        if not self._peek(opening + 1).startswith("=="):
+            return None
+        self._at += opening
+        column, level = self._name(), self._take()[2:].strip()
+        self._formula.event_level = level[1:-1] if level[0] in "\"'" else level
+        if opening:
+            self._expect(")", f"Close the parenthesis. {_COMPARISON}")
+        return column
 
     def _sum(self) -> _Terms:
         terms: _Terms = []
@@ -273,7 +294,8 @@ class _Parser:
     def _expect(self, token: str, advice: str) -> None:
         if not self._accept(token):
             found = self._peek()
-            self._fail(f"Unexpected {found or 'end of the formula'}. {_REMEDIES.get(found, advice)}")
+            remedy = _REMEDIES.get("=" if found.startswith("==") else found, advice)
+            self._fail(f"Unexpected {found or 'end of the formula'}. {remedy}")
 
     def _fail(self, message: str, at: int | None = None) -> NoReturn:
         at = self._at if at is None else at

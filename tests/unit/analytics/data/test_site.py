@@ -205,11 +205,19 @@ CHOICES = plan_of(
         (["age", "chol"], None, "chol"),
         (["chol", "bp"], None, "both"),
         (["chol"], "both", "both"),
-        (["chol"], "old", "old_chol"),
+        (["age"], "old", "old"),
     ],
 )
 def test_cohort_with_the_fewest_exclusions_is_chosen(columns, requested, name):
     assert choose_cohort(CHOICES, columns, {"bp", "chol", "sex"}, requested) == name
+
+
+@pytest.mark.parametrize(
+    ("column", "requested", "better"), [("chol", "old", "old_chol"), ("bp", "chol", "both"), ("chol", "all", "chol")]
+)
+def test_requested_cohort_is_never_replaced(column, requested, better):
+    with pytest.raises(AnalyticsError, match=f"^cohort {requested} does not .* in '{column}': pass --cohort {better}$"):
+        choose_cohort(CHOICES, [column], {"bp", "chol"}, requested)
 
 
 def test_inexact_or_absent_cohort_names_the_amendment():

@@ -14,7 +14,7 @@ from numpy.typing import ArrayLike
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.local import run_locally
-from node.analytics.queries.registry import computation_for
+from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
@@ -247,6 +247,41 @@ def test_a_site_with_few_events_vetoes_curves_by_site() -> None:
 def test_a_rare_third_status_cannot_be_found_by_subtracting_the_others() -> None:
     with pytest.raises(Blocked, match="fewer than 5 rows at a level of event"):
         km(TIME, np.where(INDEX == 0, 2, EVENT), levels=("alive", "dead", "transplant"), event_level="dead")
+
+
+STATUSES = ("alive", "dead", "transplant")
+RARE_AT_ONE_SITE = np.where((INDEX < 30) | (INDEX >= 237), 2, EVENT)
+
+
+def test_a_status_that_is_rare_at_one_site_only_counts_as_censored() -> None:
+    named = km(TIME, RARE_AT_ONE_SITE, levels=STATUSES, event_level="dead", by="arm", sites=2)
+    recoded = km(TIME, RARE_AT_ONE_SITE == 1, by="arm", sites=2)
+
+    assert (named.json["groups"], named.json["log_rank"]) == (recoded.json["groups"], recoded.json["log_rank"])
+
+
+def test_a_site_with_a_rare_status_neither_sends_its_count_nor_answers_for_all_others() -> None:
+    analysis, frames = study(TIME, RARE_AT_ONE_SITE, levels=STATUSES, event_level="dead", sites=2)
+    procedure = procedure_for(analysis)
+    procedure.own_cells = True
+
+    assert np.count_nonzero(next(procedure.steps()).local(frames[1])[0]) == 2
+    with pytest.raises(Blocked, match="another level of event is rare there"):
+        km(TIME, RARE_AT_ONE_SITE, levels=STATUSES, event_level="alive", sites=2)
+
+
+@pytest.mark.parametrize("sites", [2, 3])
+def test_a_status_that_is_rare_everywhere_names_the_cohort_without_it(sites: int) -> None:
+    with pytest.raises(Blocked, match="--where 'event != transplant'"):
+        km(TIME, np.where(INDEX == 0, 2, EVENT), levels=STATUSES, event_level="dead", sites=sites)
+
+
+@pytest.mark.parametrize(("sites", "is_marked"), [(2, True), (3, False)])
+def test_medians_of_steps_that_each_site_merged_are_marked(sites: int, is_marked: bool) -> None:
+    report = km(sites=sites)
+
+    assert ("approximate median" in report.tables[0].header) == is_marked
+    assert any("differ from R's" in warning for warning in report.warnings) == is_marked
 
 
 def test_a_group_without_events_is_flat_and_an_empty_one_is_dropped() -> None:

@@ -98,9 +98,16 @@ def test_error_points_at_the_column_and_suggests_one():
         ("g ~ a", "crosstab"),
         ("Surv(t) ~ a", "Surv(time, event)"),
         ("Surv(time = t, event = e) ~ a", "plain columns"),
-        ("Surv(t, e == 1) ~ a", "--ref"),
+        ("Surv(t, e == 2) ~ a", "e has no level '2'. Choose from: '0', '1'"),
+        ("Surv(t, e != 0) ~ a", "status == 2"),
+        ("Surv(t, e ==) ~ a", "status == 2"),
+        ("Surv(t, e == 1, a) ~ a", "status == 2"),
+        ("Surv(t, b == 1) ~ a", "--level b=VALUE"),
+        ("I(e == 1 ~ a", "Close the parenthesis"),
+        ("y ~ e == 1", "Only the outcome"),
+        ("site == a ~ b", "site cannot be the outcome"),
         ("Surv(e, t) ~ a", "cannot be a time"),
-        ("Surv(t, g) ~ a", "two levels"),
+        ("Surv(t, g) ~ a", 'as in g == "w"'),
         ("Surv(t, e) ~ 1", "stats km"),
         ("Surv(t, e) ~ a * strata(g)", "x:g + strata(g)"),
         ("Surv(t, e) ~ g + strata(g)", "both a term and a stratum"),
@@ -113,6 +120,29 @@ def test_unsupported_syntax_has_a_remedy(formula, remedy):
         parse(formula)
 
     assert remedy in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("formula", "level"),
+    [
+        ("Surv(t, stage==2) ~ a", "2.0"),
+        ("Surv(b, t, g == 'v') ~ a", "v"),
+        ('Surv(t, I(g == "v")) ~ a', "v"),
+        ("stage == 3 ~ a", "3.0"),
+        ("(e == TRUE) ~ a", "1"),
+    ],
+)
+def test_outcome_can_name_its_event(formula, level):
+    query = parse(formula)
+
+    assert query.event_level == level
+    assert parse(query.formula) == query
+
+
+def test_event_level_option_equals_the_comparison():
+    assert parse("Surv(t, stage) ~ a", event_level="2") == parse("Surv(t, stage == 2) ~ a")
+    with pytest.raises(AnalyticsError, match="Remove --event-level"):
+        parse("Surv(t, stage == 2) ~ a", event_level="3")
 
 
 def test_reference_is_spelled_as_results_print_it():
