@@ -193,7 +193,7 @@ class KaplanMeierProcedure(Procedure):
             raise Blocked(Rule.CELL_SIZE, f"{self._subject} has fewer than {k} events or censored rows. {self._remedy}")
 
     def _require_levels(self, is_rare: NDArray[np.bool_]) -> None:
-        if rare := [level for level, each in zip(self._statuses, is_rare.any(0), strict=True) if each]:
+        if rare := [level for level, each in zip(self._statuses, is_rare.T, strict=True) if each.any()]:
             name, where = self._query.event, " at every site" if self.own_cells else ""
             raise Blocked(
                 Rule.CELL_SIZE,

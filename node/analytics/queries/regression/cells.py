@@ -145,7 +145,7 @@ def _function_cells(analysis: Analysis, name: str, variables: list[Variable]) ->
 
     The plain column always counts, since another query can supply its sums.
     """
-    if not _is_number(analysis, name):
+    if name == _model(analysis).outcome and not analysis.is_numeric(name):
         yield Cells((name,), problem=f"A level of {name} has FEW rows. Use the plain column.")
     elif (functions := len({"none", *(each.transform for each in variables)})) > 1:
         problem = f"{name} has FEW rows outside its {functions} most frequent values. Use the plain column."
