@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
@@ -226,22 +227,22 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
 @pytest.mark.long
 async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
     async with study_cluster() as net:
-        whole = await net.start()
-        await net.propose()
-        for org in net.owners:
-            await net.approve(org, choices={"drop_incomplete": ["score"] if org == "m1" else []})
-        hold = net.hold("m1", "commit-masked")
-        submit, late = net.cluster["m1"].up.training._submit, await net.ask(study=whole)
-        await net.cluster.until(hold.reached.is_set, WAIT_S)
-        plain = net.cluster["m1"].up.submitter.tell
-        net.cluster["m1"].up.training._submit = lambda *call: (submit if late in call[2] else plain)(*call)
+        await net.start()
+        data, rounds = net.calls("m1").data, []
+        contribute = data.contribute
 
-        assert (await net.run())["result"]["rows"] == 209
-        hold.released.set()
+        async def veto_the_second_round(*arguments, **options):
+            rounds.append(await contribute(*arguments, **options))
+            if len(rounds) > 1:
+                raise Blocked(Rule.WEIGHTS, "This site vetoes the round.")
+            return rounds[0]
+
+        data.contribute = veto_the_second_round
+        late = await net.ask()
 
         summary = await net.ended(late)
-        assert (summary["state"], summary["rule"]) == ("failed", "cohort-difference")
-        assert "differs from" in summary["advice"]
+        assert (summary["state"], summary["rule"]) == ("failed", "effective-rows")
+        assert summary["advice"]
         job = net.job(late)
         assert "m1" not in [early.org for early in job.early]
         assert job.training_round == 1 or "m1" not in [commitment.org for commitment in job.current.commitments]

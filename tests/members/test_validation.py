@@ -77,7 +77,7 @@ async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
 
         (net.cluster["m2"].folder.root / "job.csv").write_text("age,ill\n50,1\n")
         changed = await net.ended(await net.ask(query))
-        assert "changed since it approved the training job" in changed["reason"]
+        assert "m2 refused: The data that it approved has changed" in changed["reason"]
 
         await net.start(kinds=("validate",), owners=("m1", "m3"))
         subset = await net.ended(await net.ask(query))
