@@ -159,18 +159,23 @@ class Stats(Queries):
         clock = asyncio.get_running_loop().time
         progress, since, announced = None, clock(), ""
         while (summary := await self._session.client.query(topics.QUERY, query=id_))["state"] in OPEN:
-            if (current := (summary["round"], _waiting_for(summary))) != progress:
+            if (current := (summary["round"], summary["state"], summary["awaited"])) != progress:
                 progress, since = current, clock()
-            elif clock() - since >= NOTICE_AFTER_S and current[1] not in ("", announced):
-                self._session.say(announced := current[1])
+            elif clock() - since >= NOTICE_AFTER_S:
+                peers, since = (await self._session.client.status())["peers"], clock()
+                notice = _waiting_for(summary, {peer["org"] for peer in peers if not peer["connected"]})
+                if notice not in ("", announced):
+                    self._session.say(announced := notice)
             await asyncio.sleep(POLL_S)
         return summary
 
 
-def _waiting_for(query: QuerySummary) -> str:
+def _waiting_for(query: QuerySummary, disconnected: set[str]) -> str:
+    """While sums are exchanged, one offline site keeps all from reporting, so the ledger alone cannot name it."""
     what = "to approve it" if query["state"] == "waiting" else "to compute its sums"
-    names = ", ".join(query["awaited"])
-    return names and f"Query {short(query['id'])} is waiting for {names} {what}."
+    names, offline = ", ".join(query["awaited"]), ", ".join(sorted(disconnected.intersection(query["sites"])))
+    cause = offline and f" This member has no connection to {offline}."
+    return names and f"Query {short(query['id'])} is waiting for {names} {what}.{cause}"
 
 
 def _page(folder: Path, id_: str, state: str) -> str:

@@ -181,7 +181,7 @@ def amend(
     ] = None,
     exposure: Annotated[list[str] | None, _repeated("COLUMN", "Permit offset(log(COLUMN)).")] = None,
     k: Annotated[
-        int | None, typer.Option("--k", min=3, help="Set the smallest number of rows in a cell or cohort.")
+        int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
     ] = None,
     without: Annotated[list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn.")] = None,
     read_as: ReadAs = None,

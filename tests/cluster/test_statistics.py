@@ -141,7 +141,7 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
             (query,) = tools.wait_for(running, "the first sums")
             net.site.kill("west")
             # Ctrl-C leaves the query running, and says how to get its result.
-            assert "waiting for west" in next(line for line in command.stderr if "west" in line and "," not in line)
+            assert "is waiting for" in next(line for line in command.stderr if "no connection to west." in line)
             command.send_signal(signal.SIGINT)
             assert f"lepton stats show {query['id'][:8]}" in command.stderr.read()
         finally:
