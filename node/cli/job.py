@@ -161,7 +161,11 @@ def approve(
     job: JobId,
     data: Annotated[
         str,
-        typer.Option(help="The file or folder to train on. A table from elsewhere is first encrypted into the vault."),
+        typer.Option(
+            help="The file or folder to train on. "
+            "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
+            "cannot hold it, as with Excel workbooks and on macOS."
+        ),
     ] = "",
     dataset: Annotated[
         str,

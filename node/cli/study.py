@@ -101,7 +101,14 @@ def propose(
 def approve(
     context: typer.Context,
     study: StudyId,
-    data: Annotated[str, typer.Option(help="Your table. One from elsewhere is first encrypted into the vault.")] = "",
+    data: Annotated[
+        str,
+        typer.Option(
+            help="Your table. "
+            "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
+            "cannot hold it, as with Excel workbooks and on macOS."
+        ),
+    ] = "",
     dataset: Annotated[
         str, typer.Option(help="A data set in the vault instead: NAME for your own, OWNER/NAME for a fetched one.")
     ] = "",

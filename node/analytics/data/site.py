@@ -1,7 +1,8 @@
 """A site's rows in a study, and the checks of its cohorts.
 
 A cohort isolates rows if it or its complement has 1 to k - 1 rows, or if it differs by that many, in either direction,
-from one that a query has used on the same data. The site then trims it, or vetoes it if its owner prefers that.
+from one that a query has used on the same data, or from the complete cases of a column that it needs. The site then
+trims it, even at a first query, or vetoes it if its owner prefers that.
 A cohort's rows are decided at its first use and never change, so cohorts that nobody queries cost no rows.
 """
 

@@ -105,7 +105,7 @@ def _add_to_vault(
     except DuplicateVersion as duplicate:
         yield Readable(data_set=vault.records.version(name, duplicate.version).data)
         return
-    say(f"Encrypted {local} into your vault as {name}. To remove it after the job: lepton data remove {name}")
+    say(f"Encrypted {local} into your vault as {name}. When it is no longer needed: lepton data remove {name}")
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused:
@@ -126,7 +126,10 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
     copy.parent.mkdir(mode=0o700, exist_ok=True)
     with local.open("rb") as source, atomic_write(copy) as draft:
         shutil.copyfileobj(source, draft, 1 << 20)
-    say(f"Copied {local} to {copy}, because the daemon only reads its own folder. Keep it until the job ends.")
+    say(
+        f"Copied {local} to {copy}, unencrypted, because the daemon only reads its own folder, and the vault cannot "
+        "hold this file. Keep the copy while it is in use."
+    )
     try:
         yield Readable(name)
     except DaemonRefused:
