@@ -75,7 +75,10 @@ def new(
 
 @commands.command()
 def propose(
-    context: typer.Context, file: Annotated[Path, typer.Argument(help="The study file.")], json: Json = False
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(help="The study file.")],
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Propose a study.
 
@@ -89,7 +92,7 @@ def propose(
         outcome = await member.studies.propose(file)
         return outcome, await member.studies.get(outcome.id)
 
-    outcome, study = call_member(context.obj, submit, json=json)
+    outcome, study = call_member(context.obj, submit, yes=yes, json=json)
     done = (
         f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now run:\n"
         f"lepton study approve {outcome.id[:8]} --data FILE"

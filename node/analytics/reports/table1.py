@@ -33,7 +33,9 @@ def report(result: Result, analysis: Analysis) -> Report:
     if any(variable["type"] == "categorical" and variable["overall"]["missing"] for variable in variables):
         facts.append(("Percentages", "of the rows with a value"))
     if len(groups) > 1:
-        facts.append(("SMD", "standardized mean difference" + (", averaged over pairs of groups" * (len(groups) > 2))))
+        facts.append(
+            ("SMD definition", "standardized mean difference" + (", averaged over pairs of groups" * (len(groups) > 2)))
+        )
     warnings = tuple(_warnings(result, variables, table, analysis))
     return Report(title, (table,), tuple(facts), warnings, json={**result, "variables": variables})
 

@@ -30,22 +30,22 @@ INDENT: Final = 12
 RATIO_MAX: Final = 1000
 """A ratio's axis ends here, and an interval that spans more than this factor does not widen it."""
 OUTLIER_FACTOR: Final = 50
-HEADING: Final = "Estimate (95% CI)"
 
 
 def draw_forest(forest: Forest) -> Drawing:
     """An interval that leaves the axis ends in an arrow. A reference level has a hollow marker."""
     null = 1 if forest.is_ratio else 0
+    heading = f"{forest.x_label if forest.is_ratio else 'Estimate'} (95% CI)"
     labels = [wrapped(each.label.strip(" "), LABEL_WIDTH_MAX) for each in forest.estimates]
     texts = [_text(each, null) for each in forest.estimates]
     left = MARGIN + INDENT + max([40, *(width_of(each) for lines in labels for each in lines)]) + GAP
     ticks = ratio_ticks(*_ratio_range(forest)) if forest.is_ratio else round_ticks(*_linear_range(forest))
     axis = Axis(ticks[0], ticks[-1], ticks, left, left + PLOT_WIDTH, forest.is_ratio)
-    right = axis.end + GAP + max(width_of(HEADING) + 8, *map(width_of, texts), 0)
+    right = axis.end + GAP + max(width_of(heading) + 8, *map(width_of, texts), 0)
     y = top = MARGIN + LINE + 4.0
     parts = [
         text(MARGIN + 4, top - 11, "Term", font_weight="bold"),
-        text(right - 4, top - 11, HEADING, "end", font_weight="bold"),
+        text(right - 4, top - 11, heading, "end", font_weight="bold"),
     ]
     for index, (estimate, lines, numbers) in enumerate(zip(forest.estimates, labels, texts, strict=True)):
         height = LINE * len(lines) + PADDING
