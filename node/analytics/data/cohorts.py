@@ -54,8 +54,9 @@ def _holds(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
     name, is_negated = condition.column, condition.operator == "not in"
     if name in frame.codes:
         return np.isin(frame.codes[name], [plan.level(name, value) for value in condition.values], invert=is_negated)
-    numbers = [float(value) for value in condition.values]
     if condition.operator in _ORDERINGS:
-        mask: NDArray[np.bool_] = _ORDERINGS[condition.operator](frame.numbers[name], numbers[0])
+        # A missing value is NaN, which fails every ordering.
+        bound = float(condition.values[0]) if condition.other is None else frame.numbers[condition.other]
+        mask: NDArray[np.bool_] = _ORDERINGS[condition.operator](frame.numbers[name], bound)
         return mask
-    return np.isin(frame.numbers[name], numbers, invert=is_negated)
+    return np.isin(frame.numbers[name], [float(value) for value in condition.values], invert=is_negated)

@@ -82,8 +82,13 @@ class KaplanMeierProcedure(Procedure):
         return 2 * len(self._groups) * (len(self._grid) + 1)
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
-        if (frame.numbers[self._query.time] < 0).any():
-            raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
+        time = self._query.time
+        if negative := np.count_nonzero(frame.numbers[time] < 0):
+            own = (
+                f"There are negative times in column {time}, in {negative:,} of {frame.rows:,} rows. Correct or remove "
+                f"those rows, or declare a code with --missing {time}=CODE."
+            )
+            raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN) if self.analysis.is_protected else own)
         if own_cells:
             statuses, k = self._status_counts(frame), self.analysis.k
             self._require_events(statuses)

@@ -6,12 +6,13 @@ from dataclasses import replace
 import numpy as np
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
-from node.analytics.queries.registry import computation_for
+from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 from node.analytics.sums.state import Outcome, Withheld
+from node.analytics.sums.vetoes import find_veto
 
 
 def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = True) -> Result:
@@ -25,6 +26,11 @@ def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = Tr
         analysis = replace(analysis, plan=analysis.plan.model_copy(update={"k": 1}), is_protected=False)
         if not any(frame.rows for frame in frames):
             raise AnalyticsError(f"Cohort {analysis.query.cohort} has no rows. Choose another with --cohort.")
+        procedure = procedure_for(analysis)
+        for frame in frames:
+            if find_veto(procedure, frame, own_cells=False) is Rule.DOMAIN:
+                # A veto keeps only the rule, but the check's own message describes the rows.
+                procedure.check_site(frame, own_cells=False)
     outcome = run_rounds(computation_for(analysis), frames)
     if not isinstance(outcome, Withheld):
         return outcome.result

@@ -26,10 +26,19 @@ def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
 
 def exclusion(analysis: Analysis, column: str, levels: Sequence[str]) -> str:
     """The commands that run the query without these levels of a column."""
-    name = column if column.replace(".", "_").isidentifier() else f"`{column}`"
-    cohort = analysis.plan.cohort(analysis.query.cohort)
     values = (level if level.isalnum() else f"'{level}'" if '"' in level else f'"{level}"' for level in levels)
-    words = [word for text in (*cohort.where, *(f"{name} != {each}" for each in values)) for word in ("--where", text)]
+    return restriction(analysis, column, [f"{in_condition(column)} != {each}" for each in values])
+
+
+def in_condition(column: str) -> str:
+    """A column's name, as a cohort's condition writes it."""
+    return column if column.replace(".", "_").isidentifier() else f"`{column}`"
+
+
+def restriction(analysis: Analysis, column: str, conditions: Sequence[str]) -> str:
+    """The commands that run the query on the rows that also meet these conditions on a column."""
+    cohort = analysis.plan.cohort(analysis.query.cohort)
+    words = [word for text in (*cohort.where, *conditions) for word in ("--where", text)]
     words += [word for each in cohort.complete if each != column for word in ("--complete", each)]
     return f"run `lepton study amend --cohort NAME {shlex.join(words)}`, and pass --cohort NAME"
 

@@ -2,6 +2,7 @@
 
     condition = column ("==" | "!=" | "<" | "<=" | ">" | ">=") value | column ["not"] "in" "[" value {"," value} "]"
 
+The value after `<`, `<=`, `>` or `>=` may be another numeric column.
 A column may be in backticks and a value in quotes. They must be if they contain an operator or a quote.
 """
 
@@ -23,12 +24,22 @@ _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A test of one column. A row with a missing value fails it, whatever the operator."""
+    """A test of one column, or a comparison of two. A row with a missing value fails it, whatever the operator."""
 
     column: str
     operator: str
     """`in`, `not in`, or one of `ORDERINGS`. Equality is `in` with one value."""
     values: tuple[str, ...]
+
+    @property
+    def other(self) -> str | None:
+        """The column that an ordering has in place of a number."""
+        value = self.values[0]
+        return value.strip("`") if self.operator in ORDERINGS and as_number(value) is None else None
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return (self.column,) if self.other is None else (self.column, self.other)
 
 
 def parse_condition(text: str) -> Condition:

@@ -98,7 +98,7 @@ class Cohort(Strict):
     """A named set of rows."""
 
     where: Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)] = ()
-    """Conditions that all hold, such as `age >= 65`."""
+    """Conditions that all hold, such as `age >= 65`, or `entry < exit` for two numeric columns."""
     complete: Annotated[tuple[Name, ...], Field(max_length=COLUMNS_MAX), AfterValidator(_distinct)] = ()
     """Columns in which the cohort has no missing values."""
 
@@ -169,7 +169,13 @@ class Plan(Strict):
     def _check_condition(self, text: str) -> None:
         condition = parse_condition(text)
         if isinstance(self.column(condition.column), NumericColumn):
-            if wrong := [value for value in condition.values if as_number(value) is None]:
+            if condition.other is not None:
+                if not isinstance(self.columns.get(condition.other), NumericColumn):
+                    raise AnalyticsError(
+                        f"{condition.other!r} is not a number or a numeric column: "
+                        "write one comparison for each condition"
+                    )
+            elif wrong := [value for value in condition.values if as_number(value) is None]:
                 raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
         elif condition.operator in ORDERINGS:
             raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")

@@ -42,9 +42,9 @@ class CoxProcedure(ModelProcedure):
             "null_log_likelihood": -found.null_loss / 2,
         }
 
-    def _is_defined(self, frame: Frame) -> bool:
+    def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
         query = self._query
-        return query.start is None or bool((frame.numbers[query.start] < frame.numbers[query.time]).all())
+        return [] if query.start is None else [frame.numbers[query.start] < frame.numbers[query.time]]
 
     def _requirements(self) -> list[str]:
         query = self._query

@@ -4,6 +4,7 @@ import math
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.regression.algebra import Array, log
@@ -95,13 +96,13 @@ class GlmProcedure(ModelProcedure):
             "aic": aic,
         }
 
-    def _is_defined(self, frame: Frame) -> bool:
+    def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
         query = self._query
-        if query.family != "poisson":
-            return True
-        counts = _response(self.analysis, query, frame, slice(None), 0)
-        is_exposed = query.exposure is None or bool((frame.numbers[query.exposure] > 0).all())
-        return is_exposed and bool(((counts >= 0) & (query.robust or counts == np.floor(counts))).all())
+        valid = [] if query.exposure is None else [frame.numbers[query.exposure] > 0]
+        if query.family == "poisson":
+            counts = _response(self.analysis, query, frame, slice(None), 0)
+            valid.append((counts >= 0) & (query.robust or counts == np.floor(counts)))
+        return valid
 
     def _requirements(self) -> list[str]:
         query = self._query

@@ -13,12 +13,12 @@ from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.cells import JOINT_ROWS_MIN, Cells, model_cells
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.newton import BASIS_ROUNDS_MAX, ITERATIONS_MAX, Fit, sum_sizes
-from node.analytics.queries.rules import exclusion, is_small
+from node.analytics.queries.rules import exclusion, in_condition, is_small, restriction
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import is_factor
 from node.analytics.spec.plan import K_MIN, SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox, Glm, Variable
+from node.analytics.spec.regression import Cox, Glm, Variable, term_label
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum
@@ -54,6 +54,7 @@ class ModelProcedure(Procedure):
         self._cells = model_cells(analysis, query)
         variables = (*query.variables, query.response) if isinstance(query, Glm) else query.variables
         self._numbers = [variable for variable in variables if not is_factor(analysis.plan, variable)]
+        self._partial = [variable for variable in self._numbers if variable.transform in ("log", "sqrt")]
 
     @property
     def sizes(self) -> tuple[Size, ...]:
@@ -67,11 +68,9 @@ class ModelProcedure(Procedure):
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         analysis = self.analysis
         with np.errstate(all="ignore"):
-            transformed = (variable for variable in self._numbers if variable.transform in ("log", "sqrt"))
-            if not (
-                self._is_defined(frame) and all(np.isfinite(base_values(analysis, v, frame)).all() for v in transformed)
-            ):
-                raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
+            valid = self._valid_rows(frame) + [np.isfinite(base_values(analysis, v, frame)) for v in self._partial]
+        if not all(rows.all() for rows in valid):
+            raise Blocked(Rule.DOMAIN, self._explain_domain() if analysis.is_protected else self._count_invalid(valid))
         if own_cells and frame.rows:
             counts = self._count(frame)
             # If `site` is the only reason for this check, the pooled joint cells cover all that it reveals.
@@ -90,18 +89,7 @@ class ModelProcedure(Procedure):
                 "may have extreme values. Remove such a term, or use log() or sqrt() of a skewed column."
             )
         if rule in (Rule.CELL_SIZE, Rule.PARAMETERS) and SITE in self._model.columns:
-            k = self.analysis.k
-            remedies = [
-                *([f"run `lepton study amend --k {K_MIN}`, if the owners accept that"] if k > K_MIN else []),
-                "remove a factor that is rare at some site",
-                "use a cohort without its rare levels",
-            ]
-            return (
-                f"With `site` in the model, every site needs {k} rows, or none, in each outcome class and each level "
-                f"of a factor, and three rows per parameter. To keep the adjustment for site, {'; or '.join(remedies)}."
-                " The last two don't help if the outcome itself is rare at a site. Without `site`, only the pooled "
-                f"rows count.{self._explain_levels()}"
-            )
+            return self._explain_site(rule)
         if rule == Rule.CELL_SIZE:
             return (
                 f"A site has a cell with fewer than {self.analysis.k} rows, in the outcome or a term. Each site checks "
@@ -111,12 +99,12 @@ class ModelProcedure(Procedure):
         return ""
 
     @abstractmethod
-    def _is_defined(self, frame: Frame) -> bool:
-        """Whether the outcome's values are valid."""
+    def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
+        """The rows that meet each of the `_requirements`."""
 
     @abstractmethod
     def _requirements(self) -> list[str]:
-        """What `_is_defined` requires."""
+        """What the outcome's values must satisfy."""
 
     @abstractmethod
     def _totals(self, frame: Frame) -> tuple[float, float]:
@@ -206,6 +194,35 @@ class ModelProcedure(Procedure):
             if (reference := self._model.references.get(name, first)) != first:
                 raise AnalyticsError(f"Level {reference} of {name} has no rows in this cohort. Choose another --ref.")
 
+    def _explain_site(self, rule: str) -> str:
+        """A veto cannot say which term is the cause, so this lists the candidates."""
+        k = self.analysis.k
+        interactions = " or ".join(term_label(term) for term in self._model.terms if len(term) > 1)
+        pooled = "Without `site`, only the pooled rows count."
+        if rule == Rule.PARAMETERS:
+            return (
+                "With `site` in the model, every site needs three rows per parameter, and one has too few. Remove "
+                f"terms{f', such as {interactions}' if interactions else ''}. {pooled}"
+            )
+        smaller_k = f"run `lepton study amend --k {K_MIN}`, if the owners accept that"
+        if interactions:
+            return (
+                f"With `site` in the model, every site needs {k} rows, or none, in each outcome class, each level of "
+                "a factor and each cell of an interaction, and three rows per parameter. Interactions have the "
+                f"smallest cells, so first remove {interactions}, or remove `site`. {pooled}"
+                + (f" If every cell has {K_MIN} rows at each site, you can instead {smaller_k}." if k > K_MIN else "")
+            )
+        remedies = [
+            *([smaller_k] if k > K_MIN else []),
+            "remove a factor that is rare at some site",
+            "use a cohort without its rare levels",
+        ]
+        return (
+            f"With `site` in the model, every site needs {k} rows, or none, in each outcome class and each level "
+            f"of a factor, and three rows per parameter. To keep the adjustment for site, {'; or '.join(remedies)}."
+            f" The last two don't help if the outcome itself is rare at a site. {pooled}{self._explain_levels()}"
+        )
+
     def _explain_levels(self) -> str:
         """A veto cannot say which column has a rare level, so this lists the candidates."""
         analysis = self.analysis
@@ -219,16 +236,43 @@ class ModelProcedure(Procedure):
         column = next(iter(names)) if len(names) == 1 else "COLUMN"
         return f" To exclude a rare level of {' or '.join(names)}, {exclusion(analysis, column, ['LEVEL'])}."
 
-    def _explain_domain(self) -> str:
-        needs = self._requirements() + [
+    def _needs(self) -> list[str]:
+        return self._requirements() + [
             f"{variable.label} needs {variable.column} {'> 0' if variable.transform == 'log' else '>= 0'}"
-            for variable in self._numbers
-            if variable.transform in ("log", "sqrt")
+            for variable in self._partial
         ]
+
+    def _explain_domain(self) -> str:
+        """A veto cannot say which requirement failed, so this lists them, the likeliest first."""
+        model, needs, entry = self._model, self._needs(), ""
         if not needs:
             return "A site has values that are too large for this model. Declare them as `missing` codes in the study."
-        zeros = " If zeros are real, use sqrt() instead of log()." if any(" log(" in f" {n}" for n in needs) else ""
+        if isinstance(model, Cox) and model.start is not None:
+            condition = f"{in_condition(model.start)} < {in_condition(model.time)}"
+            entry = (
+                f"The model is undefined for some rows: {needs.pop(0)}. To drop those rows, as R does, "
+                f"{restriction(self.analysis, model.start, [condition])}."
+            )
+            if not needs:
+                return entry
+        start = f"{entry} If that doesn't help" if entry else "The model is undefined for some rows"
         return (
-            f"The model is undefined for some rows: {'; '.join(needs)}. No row is dropped silently.{zeros} To leave "
+            f"{start}: {'; '.join(needs)}. No row is dropped silently.{_zeros_advice(needs)} To leave "
             "those rows out, use `lepton study amend` with --missing COLUMN=CODE, or with --where CONDITION."
         )
+
+    def _count_invalid(self, valid: list[NDArray[np.bool_]]) -> str:
+        """Only for the user's own file: it has counts below k."""
+        failed = [
+            f"{need}, which fails in {np.count_nonzero(~rows):,} of {rows.size:,} rows"
+            for need, rows in zip(self._needs(), valid, strict=True)
+            if not rows.all()
+        ]
+        return (
+            f"The model is undefined for some rows: {'; '.join(failed)}. No row is dropped silently."
+            f"{_zeros_advice(failed)} Correct or remove those rows, or declare a code with --missing COLUMN=CODE."
+        )
+
+
+def _zeros_advice(needs: list[str]) -> str:
+    return " If zeros are real, use sqrt() instead of log()." if any(n.startswith("log(") for n in needs) else ""

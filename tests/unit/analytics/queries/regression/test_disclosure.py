@@ -286,6 +286,19 @@ def test_site_with_a_constant_outcome_is_left_out_of_a_site_model(family, outcom
     assert not Study(rows).fit("ill ~ age", family=family)["uninformative"]
 
 
+def test_site_model_veto_names_the_interaction():
+    rows = ROWS | {"sex": np.where(EAST & (ROWS["arm"] == "a"), "M", ROWS["sex"])}
+    rows["sex"][np.flatnonzero(EAST & (ROWS["arm"] == "a"))[0]] = "F"
+    study = Study(rows, k=3)
+
+    with pytest.raises(Blocked, match="first remove sex:arm, or remove `site`") as blocked:
+        study.fit("score ~ sex * arm + site")
+
+    assert "amend" not in str(blocked.value)
+    assert study.fit("score ~ sex + arm + site")["converged"]
+    assert study.fit("score ~ sex * arm")["converged"]
+
+
 def test_site_model_veto_names_a_smaller_k_that_works():
     is_east = ROWS["site"] == "east"
     rows = ROWS | {"sex": np.where(is_east, np.where(first(3, is_east), "F", "M"), ROWS["sex"])}

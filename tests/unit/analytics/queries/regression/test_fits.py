@@ -185,6 +185,23 @@ def test_undefined_value_is_a_veto_with_advice(formula, options, column, value, 
     assert blocked.value.rule is Rule.DOMAIN
 
 
+def test_delayed_entry_veto_names_a_cohort_that_compares_the_columns():
+    study = Study(ROWS | {"stop": np.append(ROWS["stop"][1:], 0)})
+
+    with pytest.raises(Blocked, match=r"--where 'start < stop'.*If that doesn't help: log\(dose\)"):
+        study.fit("Surv(start, stop, dead) ~ log(dose)")
+
+
+def test_own_file_gets_the_number_of_invalid_rows():
+    study = Study(ROWS | {"stop": np.append(ROWS["start"][:2], ROWS["stop"][2:]), "site": np.full(240, "east")})
+
+    with pytest.raises(Blocked, match="needs start < stop, which fails in 2 of 240 rows") as blocked:
+        study.fit("Surv(start, stop, dead) ~ log(dose)", rules=False)
+
+    assert "amend" not in str(blocked.value)
+    assert "dose" not in str(blocked.value)
+
+
 def test_site_without_rows_contributes_nothing():
     study = Study(ROWS, levels={"site": ("east", "empty", "north", "west")})
 
