@@ -77,7 +77,7 @@ def new(
 def propose(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The study file.")],
-    yes: Yes = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Has no effect: proposing asks for no confirmation.")] = False,
     json: Json = False,
 ) -> None:
     """Propose a study.
