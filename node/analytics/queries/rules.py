@@ -27,7 +27,13 @@ def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
 def exclusion(analysis: Analysis, column: str, levels: Sequence[str]) -> str:
     """The commands that run the query without these levels of a column."""
     values = (level if level.isalnum() else f"'{level}'" if '"' in level else f'"{level}"' for level in levels)
-    return restriction(analysis, column, [f"{in_condition(column)} != {each}" for each in values])
+    commands = restriction(analysis, column, [f"{in_condition(column)} != {each}" for each in values])
+    if column != analysis.query.event_column:
+        return commands
+    return (
+        f"{commands}. That selects rows by their outcome, which can bias the result. To keep them, have each site "
+        "add a column with only two levels: the event, and everything else"
+    )
 
 
 def in_condition(column: str) -> str:

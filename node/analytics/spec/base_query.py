@@ -19,3 +19,8 @@ class BaseQuery(Strict):
     def complete_columns(self) -> tuple[str, ...]:
         """The columns that must have no missing value in the cohort."""
         return self.columns
+
+    @property
+    def event_column(self) -> str | None:
+        """The column of the event or outcome, if the query has one."""
+        return None

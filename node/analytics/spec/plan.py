@@ -113,7 +113,7 @@ class Plan(Strict):
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
-    """If two differ by fewer than k of a site's rows, that site vetoes the later one."""
+    """If two differ by fewer than k of a site's rows, that site trims the later one, or vetoes it."""
 
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:

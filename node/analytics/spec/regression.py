@@ -87,6 +87,10 @@ class Regression(BaseQuery):
         return self.outcome_columns[-1]
 
     @property
+    def event_column(self) -> str:
+        return self.outcome
+
+    @property
     def variables(self) -> tuple[Variable, ...]:
         """The distinct variables of the terms."""
         return tuple(dict.fromkeys(variable for term in self.terms for variable in term))

@@ -19,3 +19,7 @@ class KaplanMeier(BaseQuery):
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.time, self.event) if self.by is None else (self.time, self.event, self.by)
+
+    @property
+    def event_column(self) -> str:
+        return self.event

@@ -63,7 +63,7 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 # Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are always missing."""
 _COHORTS = """\
 # A query uses one cohort: by default, the one that is complete in its columns and excludes the fewest others.
-# If two differ by fewer than k of a site's rows, that site vetoes the later one. For a subgroup, add a line such as:
+# If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:
 #   older_women = { where = ["age >= 65", "sex == 'Female'"], complete = ["weight"] }
 [cohorts]"""
 

@@ -250,7 +250,7 @@ class ModelProcedure(Procedure):
         if isinstance(model, Cox) and model.start is not None:
             condition = f"{in_condition(model.start)} < {in_condition(model.time)}"
             entry = (
-                f"The model is undefined for some rows: {needs.pop(0)}. To drop those rows, as R does, "
+                f"The model is undefined for some rows: {needs.pop(0)}. To drop those rows, "
                 f"{restriction(self.analysis, model.start, [condition])}."
             )
             if not needs:

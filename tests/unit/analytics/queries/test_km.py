@@ -15,11 +15,12 @@ from numpy.typing import ArrayLike
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import computation_for, procedure_for
+from node.analytics.queries.rules import exclusion
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
 from node.analytics.reports.report import Report
-from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan
+from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
@@ -360,3 +361,12 @@ def test_the_steps_are_saved_but_not_printed() -> None:
 
     assert b"Steps" in render(report, "csv")
     assert "Steps" not in as_text(report)
+
+
+@pytest.mark.parametrize(("column", "warns"), [("status", True), ("arm", False)])
+def test_excluding_a_level_of_the_event_warns_about_selection_bias(column, warns):
+    levels = {"kind": "categorical", "levels": ("0", "1", "2")}
+    plan = parse_plan({"columns": {"t": {"kind": "numeric"}, "status": levels, "arm": levels}, "cohorts": {"all": {}}})
+    analysis = Analysis(plan, KaplanMeier(time="t", event="status", by="arm"), ("a",))
+
+    assert ("can bias the result" in exclusion(analysis, column, ["1"])) is warns
