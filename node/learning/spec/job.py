@@ -26,6 +26,7 @@ from node.learning.spec.recipe import (
     Training,
     canonical_json,
 )
+from node.learning.spec.trees import TREES
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
 from node.programs.bundle import SOURCE_BYTES_MAX
@@ -53,7 +54,7 @@ class JobSpec:
         The recipe of another algorithm only has to be an unambiguous JSON object. That algorithm validates its fields.
         """
         spec = JobSpec.lenient(recipe)
-        if spec.algorithm == FEDAVG:
+        if spec.is_training:
             _ = spec.recipe
         else:
             spec._require_size()
@@ -84,13 +85,25 @@ class JobSpec:
     def algorithm(self) -> str:
         """The name of the algorithm that runs the job. It may be one that this release doesn't have."""
         name = self._fields.get("algorithm")
-        return name if isinstance(name, str) else FEDAVG
+        if isinstance(name, str):
+            return name
+        return TREES if isinstance(model := self._fields.get("model"), dict) and model.get("kind") == TREES else FEDAVG
+
+    @property
+    def is_trees(self) -> bool:
+        """Whether the job trains gradient-boosted trees."""
+        return self.algorithm == TREES
+
+    @property
+    def is_training(self) -> bool:
+        """Whether the job trains a model, and so has a `Recipe`."""
+        return self.algorithm in (FEDAVG, TREES)
 
     @cached_property
     def recipe(self) -> Recipe:
-        """The validated recipe of a FedAvg job. Raises `LearnerError`, also for any other algorithm."""
+        """The validated recipe of a training job. Raises `LearnerError`, also for any other algorithm."""
         self._require_size()
-        if self.algorithm != FEDAVG:
+        if not self.is_training:
             raise LearnerError(f"Invalid recipe: the algorithm {self.algorithm[:64]!a} is not supported here.")
         try:
             return Recipe.model_validate_json(self.encoded)
@@ -99,8 +112,8 @@ class JobSpec:
 
     @cached_property
     def start(self) -> Start | None:
-        """The initial model of a FedAvg job; None if it is absent or invalid."""
-        return self._section(Start, "start") if self.algorithm == FEDAVG else None
+        """The initial model of a training job; None if it is absent or invalid."""
+        return self._section(Start, "start") if self.is_training else None
 
     @cached_property
     def program(self) -> Program | None:

@@ -18,6 +18,7 @@ from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, StrictModel
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import PARAMETERS_MAX, Logistic, Program, Recipe, Sha256, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
+from node.learning.spec.trees import Trees
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.ml.ports import LearnerError
 
@@ -59,6 +60,7 @@ class Preprocessing(StrictModel):
     categories: dict[str, tuple[str, ...]]
     """The features of each categorical or boolean column: declared categories in recipe order, then added ones."""
     tensors: Shapes
+    """Empty for trees, whose parameters are an encoded `Forest`."""
     epsilon_excludes_starting_model: bool = False
     """Tells readers of a private job's model file that the guarantee says nothing about the model it started from."""
     fine_tuned_from: Sha256 | None = None
@@ -152,6 +154,8 @@ def declared_length(recipe: Recipe) -> int:
 
 
 def _layers_of(recipe: Recipe, width: int) -> list[Tensor]:
+    if isinstance(recipe.model, Trees):
+        return []
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
     hidden = () if isinstance(recipe.model, Logistic) else recipe.model.hidden
     encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.columns)

@@ -17,6 +17,7 @@ from pydantic import (
 
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.fields import Number, StrictModel, Text
+from node.learning.spec.trees import Trees
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
 from node.ml.selection import LOSS, METRIC_NAME
@@ -144,7 +145,7 @@ class Program(StrictModel):
         return self.sha256 or hashlib.sha256(self.source.encode()).hexdigest()
 
 
-Model = Annotated[Logistic | Perceptron | Program, Field(discriminator="kind")]
+Model = Annotated[Logistic | Perceptron | Trees | Program, Field(discriminator="kind")]
 
 
 class Start(StrictModel):
@@ -287,9 +288,9 @@ class Recipe(StrictModel):
     clip: float = Field(default=10.0, gt=0, le=1000)
     """Standardized values are clipped to [-clip, clip]."""
     model: Model
-    """Logistic regression, an MLP or a custom program, selected by its `kind`."""
-    training: Training
-    """The hyperparameters of local training. Omit it for a Flower app or a training script."""
+    """Logistic regression, an MLP, gradient-boosted trees or a custom program, selected by its `kind`."""
+    training: Training = Training.model_validate(UNUSED_TRAINING)
+    """The hyperparameters of local training. Omit it for trees, a Flower app or a training script."""
     seed: int = Field(ge=0, lt=2**53)
     """Seeds the initial parameters and, except in a custom program, the order of rows.
 
@@ -329,6 +330,8 @@ class Recipe(StrictModel):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if "training" not in self.model_fields_set and not self.is_trees:
+            raise ValueError("training: Field required")
         if not self.columns and not isinstance(self.model, Program):
             raise ValueError("columns: at least one is required, unless the model is a program with load_data")
         if self.columns and self.label is None:
@@ -465,6 +468,11 @@ class Recipe(StrictModel):
     def has_own_loop(self) -> bool:
         """Whether the model is a Flower app or a training script, to which `training` does not apply."""
         return isinstance(self.model, Program) and self.model.has_own_loop
+
+    @property
+    def is_trees(self) -> bool:
+        """Whether the model is gradient-boosted trees, to which `training` does not apply."""
+        return isinstance(self.model, Trees)
 
     @property
     def is_script(self) -> bool:

@@ -1,0 +1,52 @@
+"""The settings of gradient-boosted trees. They have XGBoost's names wherever they mean the same."""
+
+from typing import Annotated, Final, Literal
+
+from pydantic import Field
+
+from node.learning.spec.fields import StrictModel, Text
+
+TREES: Final = "trees"
+"""The kind of model, and the name of the algorithm that trains it."""
+DEPTH_MAX: Final = 10
+ESTIMATORS_MAX: Final = 10_000
+
+
+class Trees(StrictModel):
+    """Gradient-boosted trees, grown from the sums of the members' histograms. Needs protocol version 3."""
+
+    kind: Literal["trees"]
+    version: Literal[1] = 1
+    """The version of the algorithm. Members that don't support it cannot approve the job."""
+    n_estimators: int = Field(default=400, ge=1, le=ESTIMATORS_MAX)
+    """The most boosting rounds, each of which adds one tree, or one per class. Set from the job file's `rounds`."""
+    early_stopping_rounds: int | None = Field(default=None, ge=1, le=ESTIMATORS_MAX)
+    """Stop after this many boosting rounds without a lower validation loss. Set from the job file's `patience`."""
+    max_depth: int = Field(default=6, ge=1, le=DEPTH_MAX)
+    """The depth of each tree. Each further level doubles what members send."""
+    learning_rate: float = Field(default=0.1, gt=0, le=1)
+    """The factor of each tree's leaf values."""
+    max_bin: int = Field(default=256, ge=4, le=256)
+    """The most bins of a numeric column, including the one for missing values."""
+    min_child_weight: float | None = Field(default=None, gt=0, le=1e9)
+    """The least sum of Hessians in a leaf. The default needs at least 20 rows of weight 1.
+
+    It is 20 for regression, 5 for two classes, and 10 for more.
+    """
+    reg_lambda: float = Field(default=1.0, ge=0, le=1e9)
+    """The L2 penalty on leaf values."""
+    reg_alpha: float = Field(default=0.0, ge=0, le=1e30)
+    """The L1 penalty on leaf values."""
+    gamma: float = Field(default=0.0, ge=0, le=1e30)
+    """The least reduction of the loss for which a node is split."""
+    colsample_bytree: float = Field(default=0.5, gt=0, le=1)
+    """The share of the features that each tree may use. The recipe's `seed` selects them."""
+    scale_pos_weight: float = Field(default=1.0, gt=0, le=10_000)
+    """The weight of positive rows relative to negative ones. Only for 0/1 labels."""
+    class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
+    """The weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1."""
+    pipeline: bool = True
+    """Whether each sum starts a tree and deepens all unfinished ones.
+
+    If false, trees grow one at a time as in XGBoost, which takes `max_depth` times as many sums.
+    """

@@ -1,0 +1,1 @@
+"""Gradient-boosted trees from exact sums of histograms, without PyTorch. See docs/internals/trees.md."""
