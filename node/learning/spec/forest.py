@@ -4,6 +4,7 @@ A forest is self-contained: thresholds are in the columns' units, and leaves in 
 depends only on the pooled rows, not on how they were partitioned among members.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
@@ -30,7 +31,7 @@ class Feature:
 
     @property
     def name(self) -> str:
-        """The name in reports and exports."""
+        """The column and its part. It may equal another column's name: reports and exports use `feature_names`."""
         return self.column if self.part is None else f"{self.column}_{self.part}"
 
 
@@ -82,3 +83,15 @@ class Forest:
     def rounds(self) -> int:
         """The number of boosting rounds in the model."""
         return len(self.trees) // len(self.base)
+
+
+def feature_names(features: Sequence[Feature]) -> tuple[str, ...]:
+    """Return a unique name for each feature. A date part whose name is taken gets underscores appended."""
+    names, taken = [], {feature.name for feature in features if feature.part is None}
+    for feature in features:
+        name = feature.name
+        while feature.part is not None and name in taken:
+            name += "_"
+        taken.add(name)
+        names.append(name)
+    return tuple(names)
