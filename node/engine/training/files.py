@@ -200,6 +200,11 @@ class TrainingFiles:
         except OSError as error:
             self._log(f"cannot record the training loss of round {training_round}: {error}")
 
+    @property
+    def models(self) -> Path:
+        """The folder that has each job's folder."""
+        return self._models
+
     def find_model(self, job: Digest, training_round: int, digest: Digest) -> Path | None:
         """The path of a training round's model, if the file exists and has this SHA-256."""
         path = self.path(job, training_round)
@@ -267,7 +272,7 @@ class TrainingFiles:
         return [(int(number), path) for number, path in numbered if number.isdecimal()]
 
     def _folder(self, job: Digest) -> Path:
-        return self._models / _short(job)
+        return job_folder(self._models, job)
 
     def write_sealed(self, name: str, content: bytes) -> None:
         """Encrypt and store a private file. Raises `OSError`."""
@@ -298,6 +303,11 @@ class TrainingFiles:
         except (DecodeError, FileError) as error:
             self._log(f"ignoring {name}, which is corrupt: {error}")
             return None
+
+
+def job_folder(models: Path, job: Digest) -> Path:
+    """The folder under `models` with a job's models and metrics."""
+    return models / _short(job)
 
 
 def read_metrics(models: Path, job: Digest) -> dict[int, Evaluation]:

@@ -15,6 +15,7 @@ from typing import Protocol, TypeVar
 
 from node.base.types import OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
+from node.engine.training.boosting_log import BoostingProgress
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import Ending, JobView, TrainingRound
@@ -89,6 +90,10 @@ class Site(Protocol):
 
     async def record_metrics(self, evaluation: Evaluation) -> None:
         """Store the metrics of the state that the round started from. The job's own metric is published, coarsely."""
+        ...
+
+    async def record_boosting(self, progress: BoostingProgress, evaluation: Evaluation | None) -> None:
+        """Record a tree job's progress, and this member's validation metrics after `progress.rounds`, for display."""
         ...
 
     def log(self, line: str) -> None:
