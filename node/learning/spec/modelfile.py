@@ -1,7 +1,8 @@
 """Reads and writes model files and start files.
 
 A model file is a safetensors file with the preprocessing in its metadata, so it can score raw rows on any machine. A
-start file holds a program's initial parameters. Neither format uses pickle.
+tree model has one tensor of bytes: the encoded forest. A start file holds a program's initial parameters. Neither
+format uses pickle.
 """
 
 import hashlib
@@ -15,6 +16,8 @@ import safetensors.numpy
 
 from node.base.documents import read_object
 from node.learning.spec.fields import DIMENSIONS_MAX
+from node.learning.spec.forest import Forest
+from node.learning.spec.forest_codec import forest_of
 from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
     Preprocessing,
@@ -31,6 +34,7 @@ from node.ml.ports import LearnerError
 
 METADATA_KEY: Final = "lepton"
 FROZEN_KEY: Final = "frozen"
+FOREST_TENSOR: Final = "forest"
 HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
 MODEL_FILE_BYTES_MAX: Final = 4 * PARAMETERS_MAX + HEADER_BYTES_MAX
 
@@ -41,16 +45,20 @@ Floats32 = np.ndarray[Any, np.dtype[np.float32]]
 def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
     """Serialize a model. The output is deterministic because the metadata has a single key.
 
-    Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout.
+    Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
     preprocessing = read_preprocessing(preprocessing_json)
+    metadata = {METADATA_KEY: preprocessing_json.decode("ascii")}
+    if preprocessing.recipe.is_trees:
+        forest_of(preprocessing, parameters)
+        return safetensors.numpy.save({FOREST_TENSOR: np.frombuffer(parameters, np.uint8)}, metadata)
     flat = finite_parameters(preprocessing, parameters, "The model")
     tensors = {}
     start = 0
     for tensor in preprocessing.layout:
         tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
         start += tensor.length
-    return safetensors.numpy.save(tensors, {METADATA_KEY: preprocessing_json.decode("ascii")})
+    return safetensors.numpy.save(tensors, metadata)
 
 
 def write_fine_tuned(base: bytes, parameters: bytes, numeric: Mapping[str, Standardization] | None = None) -> bytes:
@@ -142,16 +150,32 @@ def open_model(file: bytes) -> tuple[bytes, bytes]:
     This is stricter than safetensors: each tensor must be exactly where `write_model` puts it. The file's offsets then
     need not be trusted, and the parameters are one contiguous slice.
     """
+    preprocessing_json, _, parameters, _ = _open(file)
+    return preprocessing_json, parameters
+
+
+def open_forest(file: bytes) -> tuple[Preprocessing, Forest | None]:
+    """Return a model file's preprocessing, and its forest if it is a tree model. Raises `LearnerError`."""
+    _, preprocessing, _, forest = _open(file)
+    return preprocessing, forest
+
+
+def _open(file: bytes) -> tuple[bytes, Preprocessing, bytes, Forest | None]:
     if len(file) > MODEL_FILE_BYTES_MAX:
         raise LearnerError(f"The model file has {len(file)} bytes; at most {MODEL_FILE_BYTES_MAX} are allowed.")
     start, header = _read_header(file)
     preprocessing_json = _pop_preprocessing(header)
     preprocessing = read_preprocessing(preprocessing_json)
+    parameters = file[start:]
+    if preprocessing.recipe.is_trees:
+        size = len(parameters)
+        if header != {FOREST_TENSOR: {"dtype": "U8", "shape": [size], "data_offsets": [0, size]}}:
+            raise LearnerError("The model file is truncated, or has other tensors than its trees.")
+        return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, parameters)
     if header != _header_entries(preprocessing.layout):
         raise LearnerError("The model file's tensors do not match the float32 layout in its metadata.")
-    parameters = file[start:]
     finite_parameters(preprocessing, parameters, "The model file")
-    return preprocessing_json, parameters
+    return preprocessing_json, preprocessing, parameters, None
 
 
 def preprocessing_of(path: Path) -> bytes:
