@@ -91,7 +91,7 @@ def _recipe(recipe: Any, job_id: str) -> list[tuple[str, str]]:
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))
         for name, value in recipe.items()
         if name not in spec.placeholders
-    ] + [("training", "defined by the program")] * bool(spec.placeholders)
+    ] + [("training", "defined by the program")] * (spec.has_own_loop and bool(spec.placeholders))
 
 
 def _text(value: Any) -> str:

@@ -2,7 +2,8 @@
 
 import json
 import tomllib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
 from difflib import get_close_matches
 from pathlib import Path
@@ -21,6 +22,7 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from node.app.formats import protection_tables as tables
+from node.app.formats import tree_job
 from node.app.formats.field_errors import explain_fields
 from node.app.formats.program_table import ProgramTable
 from node.base.codec import encode
@@ -29,6 +31,7 @@ from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
+from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
@@ -51,7 +54,10 @@ from node.ledger.contracts.training import (
     why_not_aggregation,
     why_not_early_start,
 )
+from node.ledger.contracts.training.exact import exact_options
+from node.ledger.contracts.training.exact_types import EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import direction_problem
 from node.programs.bundle import BundleError
 
@@ -89,7 +95,7 @@ class JobFile(StrictModel):
     purpose: str = Field(min_length=1, max_length=PURPOSE_CHARACTERS_MAX)
     """What the model is for. Granted data can only be used if the grant's purpose matches exactly."""
     rounds: int = Field(ge=1, le=ROUNDS_MAX)
-    """The number of training rounds. `--rounds` overrides it."""
+    """The number of training rounds, or for trees, of boosting rounds. `--rounds` overrides it."""
     patience: int | None = Field(default=None, ge=1, le=ROUNDS_MAX)
     """Early stopping: end the job after this many consecutive rounds without a better model. Off by default.
 
@@ -105,7 +111,7 @@ class JobFile(StrictModel):
     """The minimum number of contributors per round. `--minimum` overrides it.
 
     Default: half of the participants, but at least two if there are two; in secure and robust jobs, more than two
-    thirds.
+    thirds. Trees need all.
     """
     start_with: int | None = Field(default=None, ge=START_WITH_MIN, le=PARTICIPANTS_MAX)
     """The number of approvals with which the proposer may start the job without the others. Default: all must approve.
@@ -143,6 +149,10 @@ class JobFile(StrictModel):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if self.is_trees:
+            if self.privacy is not None:
+                raise ValueError(f"{TREES_NOT_PRIVATE}; remove [privacy], or choose another model")
+            tree_job.check_aggregation(self.aggregation)
         listed = len(set(self.participants))
         if listed > PARTICIPANTS_MAX:
             raise ValueError(f"a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
@@ -167,10 +177,11 @@ class JobFile(StrictModel):
         `warn` is called for each field that is unknown or has no effect.
         """
         assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
-        job = read_job_file(file) if job is None else job
+        with _blaming(file):
+            job = read_job_file(file) if job is None else tree_job.with_top_level_rounds(job)
         warn = warn or (lambda _warning: None)
         for name in sorted(job.keys() - cls.model_fields.keys()):
-            warn(f"{file}: ignoring unknown field `{name}`; {_advice_for_unknown(name)}")
+            warn(f"{file}: ignoring unknown field `{name}`; {_advice_for_unknown(name, job.get('recipe'))}")
         given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
         try:
             parsed = cls.model_validate({**job, **given})
@@ -184,6 +195,11 @@ class JobFile(StrictModel):
         return parsed
 
     @property
+    def is_trees(self) -> bool:
+        """Whether the model is gradient-boosted trees."""
+        return tree_job.is_trees(self.recipe)
+
+    @property
     def update_limit(self) -> float | None:
         """The limit on each value's change that the job has in a large enough network; None if it has none."""
         table = self.aggregation
@@ -193,21 +209,28 @@ class JobFile(StrictModel):
     def terms(self, file: Path, count: int = 1) -> JobTerms:
         """The basic terms, without aggregation, in a network of `count` members. Raises `JobFileError`, `LearnerError`.
 
-        Programs are read from the folder of `file`.
+        Programs are read from the folder of `file`. For trees, the terms' `rounds` are sums, not boosting rounds.
         """
         recipe = with_program(file, self.recipe)
+        if self.is_trees:
+            # Reported here, because otherwise the user would first have to complete a table that cannot stay.
+            if "training" in recipe:
+                raise JobFileError(f"{file}: {NOT_FOR_TREES['training']}")
+            with _blaming(file):
+                recipe = tree_job.recipe_with_rounds(recipe, self.rounds, self.patience)
         if self.privacy is not None:
             recipe = {**recipe, "privacy": {**self.privacy.model_dump(), "rounds": self.rounds}}
         spec, orgs = JobSpec.from_json(recipe), tuple(sorted(set(self.participants)))
         _ = spec.recipe
         if (problem := direction_problem(spec.selection)) is not None:
             raise JobFileError(f"{file}: the {problem}")
+        count = len(orgs) or count
         return JobTerms(
             name=self.name,
             purpose=self.purpose,
             participants=orgs,
-            rounds=self.rounds,
-            minimum=self.minimum or tables.default_minimum(Aggregation(), len(orgs) or count),
+            rounds=sums_of(spec.recipe) if self.is_trees else self.rounds,
+            minimum=count if self.is_trees else self.minimum or tables.default_minimum(Aggregation(), count),
             recipe=spec.encoded,
             progress_deadline_ms=self.deadline_ms,
         )
@@ -216,6 +239,10 @@ class JobFile(StrictModel):
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
         terms = self.terms(file, count)
         count = len(terms.participants) or count
+        if self.is_trees:
+            with _blaming(file):
+                tree_job.check_participants(count, self.aggregation, self.minimum, self.start_with)
+            return JobProposal(terms, exact_options(count))
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
@@ -238,6 +265,8 @@ class JobFile(StrictModel):
         # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
         faulty, start_with = self.aggregation.max_byzantine or 0, self.start_with or 0
         count = min(max(tables.AUTO_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
+        if self.is_trees:
+            count = self.minimum or start_with or SECURE_MINIMUM - tree_job.declines_masks(self.aggregation)
         # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
         is_undecided = not self.participants and self.minimum is None and start_with < count
         job = self.model_copy(update={"start_with": None}) if is_undecided else self
@@ -249,8 +278,35 @@ class JobFile(StrictModel):
         return proposal
 
 
-def _advice_for_unknown(name: str) -> str:
-    for table, model in (("recipe", Recipe), ("recipe.training", Training)):
+@contextmanager
+def _blaming(file: Path) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise JobFileError(f"{file}: {error}") from error
+
+
+def sums_of(recipe: Recipe) -> int:
+    """The `rounds` on the ledger of a job with trees. Raises `JobFileError` if the job is too large."""
+    # Imported lazily: loads NumPy.
+    from node.learning.trees.boosting import length_bound, sums_max
+
+    if (length := length_bound(recipe)) > tree_job.WORDS_MAX:
+        raise JobFileError(
+            f"each sum of histograms could have {length:,} values, and the limit is {tree_job.WORDS_MAX:,}; lower "
+            "`max_depth`, `max_bin` or `colsample_bytree`, or use fewer columns, categories or classes"
+        )
+    if (sums := sums_max(recipe)) > ROUNDS_MAX:
+        raise JobFileError(
+            f"the trees could need {sums:,} sums, and the limit is {ROUNDS_MAX:,}; lower `rounds` or `max_depth`, or "
+            "remove pipeline = false"
+        )
+    return sums
+
+
+def _advice_for_unknown(name: str, recipe: Any) -> str:
+    settings = ("recipe.model", Trees) if tree_job.is_trees(recipe) else ("recipe.training", Training)
+    for table, model in (("recipe", Recipe), settings):
         if name in model.model_fields:
             return f"it belongs in [{table}]"
     (closest,) = get_close_matches(name, sorted(JobFile.model_fields), n=1, cutoff=0)
@@ -281,6 +337,13 @@ class JobProposal:
     def call(self, protocol: int) -> tuple[str, bytes]:
         """The method and payload for a network at this protocol version. Raises `JobFileError`."""
         recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
+        if recipe.is_trees:
+            if protocol < EXACT_SINCE:
+                raise JobFileError(
+                    f"trees need protocol version {EXACT_SINCE}; to adopt it, run: lepton network upgrade"
+                )
+            exact = replace(exact_options(self.terms.minimum), leaf_values_max=LEAF_VALUES_MAX)
+            return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if aggregation.bits == Aggregation().bits and not aggregation.secure:
             # Unmasked values fit into 24 bits, so the precision is the same.
             aggregation = replace(aggregation, bits=24)
@@ -375,6 +438,8 @@ def read_job_file(file: Path) -> dict[str, Any]:
         raise JobFileError(f"cannot read {file}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file} is not valid {form}: {error}") from error
+    with _blaming(file):
+        job = tree_job.with_top_level_rounds(job)
     missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
     if missing != []:
         what = "must have" if form == "TOML" else "must be a JSON object with"

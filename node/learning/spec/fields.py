@@ -49,4 +49,9 @@ class StrictModel(BaseModel):
         for name in self.added:
             if getattr(self, name) == type(self).model_fields[name].default:
                 del fields[name]
-        return fields
+        return {name: value for name, value in fields.items() if name not in self.inapplicable}
+
+    @property
+    def inapplicable(self) -> tuple[str, ...]:
+        """Fields that are always omitted, because the values of other fields rule them out."""
+        return ()

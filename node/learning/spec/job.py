@@ -26,7 +26,7 @@ from node.learning.spec.recipe import (
     Training,
     canonical_json,
 )
-from node.learning.spec.trees import TREES
+from node.learning.spec.trees import NOT_FOR_TREES, TREES
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
 from node.programs.bundle import SOURCE_BYTES_MAX
@@ -106,7 +106,7 @@ class JobSpec:
         if not self.is_training:
             raise LearnerError(f"Invalid recipe: the algorithm {self.algorithm[:64]!a} is not supported here.")
         try:
-            return Recipe.model_validate_json(self.encoded)
+            return Recipe.model_validate_json(self.encoded, context=self.algorithm)
         except ValidationError as error:
             raise LearnerError(f"Invalid recipe: {describe_errors(error)}.") from error
 
@@ -181,6 +181,8 @@ class JobSpec:
 
         Any program can claim to have its own loop, so this never includes training settings that a proposer chose.
         """
+        if self.is_trees:
+            return tuple(name for name in NOT_FOR_TREES if name not in self._fields)
         if not self.has_own_loop or self._section(Training, "training") != Training.model_validate(UNUSED_TRAINING):
             return ()
         uses_seed = self.is_reproducible and not self.is_script

@@ -12,12 +12,15 @@ from typing import Annotated, Any, Final, Literal, Self
 from pydantic import (
     Field,
     StringConstraints,
+    ValidationInfo,
+    field_validator,
     model_validator,
 )
+from pydantic_core import PydanticKnownError
 
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.fields import Number, StrictModel, Text
-from node.learning.spec.trees import Trees
+from node.learning.spec.trees import NOT_FOR_TREES, TREES, TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL, Trees
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
 from node.ml.selection import LOSS, METRIC_NAME
@@ -209,6 +212,9 @@ class Training(StrictModel):
         return self
 
 
+_NO_TRAINING: Final = Training.model_validate(UNUSED_TRAINING)
+
+
 class PrivacySettings(StrictModel):
     """The differential privacy guarantee for each row, over the whole job."""
 
@@ -289,7 +295,7 @@ class Recipe(StrictModel):
     """Standardized values are clipped to [-clip, clip]."""
     model: Model
     """Logistic regression, an MLP, gradient-boosted trees or a custom program, selected by its `kind`."""
-    training: Training = Training.model_validate(UNUSED_TRAINING)
+    training: Training = Field(default_factory=lambda: _NO_TRAINING, validate_default=True)
     """The hyperparameters of local training. Omit it for trees, a Flower app or a training script."""
     seed: int = Field(ge=0, lt=2**53)
     """Seeds the initial parameters and, except in a custom program, the order of rows.
@@ -328,10 +334,39 @@ class Recipe(StrictModel):
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
 
+    @field_validator("training")
+    @classmethod
+    def _require_training(cls, training: Training, info: ValidationInfo) -> Training:
+        # An invalid model is not in `info.data`, so the context names the algorithm.
+        if training is _NO_TRAINING and not isinstance(info.data.get("model"), Trees) and info.context != TREES:
+            raise PydanticKnownError("missing")
+        return training
+
+    @model_validator(mode="after")
+    def _check_trees(self) -> Self:
+        if not isinstance(self.model, Trees):
+            return self
+        if given := sorted(NOT_FOR_TREES.keys() & self.model_fields_set):
+            raise ValueError(f"{given[0]}: {NOT_FOR_TREES[given[0]]}")
+        if self.privacy is not None:
+            raise ValueError(f"privacy: {TREES_NOT_PRIVATE}; remove [privacy], or choose another model")
+        if isinstance(self.label, Survival):
+            raise ValueError(f'label: {TREES_NOT_SURVIVAL}; use kind = "logistic" or "mlp" for a Cox model')
+        if names := ", ".join(column.name for column in self.numeric if column.transform != "none"):
+            reason = "trees split on the order of an input's values, and predict the label in its own units"
+            raise ValueError(f"transform: {reason}; remove it from {names}")
+        if self.metric is not None and self.metric.name != LOSS:
+            reason = f"members can sum their losses, but not their {self.metric.name}"
+            raise ValueError(f"metric: trees are selected by the validation loss, because {reason}; remove `metric`")
+        if unknown := sorted(set(self.model.class_weights) - set(self.classes)):
+            advice = "; for a 0/1 label, use scale_pos_weight" * isinstance(self.label, str)
+            raise ValueError(f"model: class_weights lists {unknown[0]}, which is not a class of the label{advice}")
+        if not isinstance(self.label, str) and self.model.scale_pos_weight != 1:
+            raise ValueError("model: scale_pos_weight requires a 0/1 label; for classes, use class_weights")
+        return self
+
     @model_validator(mode="after")
     def _check(self) -> Self:
-        if "training" not in self.model_fields_set and not self.is_trees:
-            raise ValueError("training: Field required")
         if not self.columns and not isinstance(self.model, Program):
             raise ValueError("columns: at least one is required, unless the model is a program with load_data")
         if self.columns and self.label is None:
@@ -406,6 +441,11 @@ class Recipe(StrictModel):
                 "set held_out to true, false or a column name"
             )
         return self
+
+    @property
+    def inapplicable(self) -> tuple[str, ...]:
+        """The fields that this kind of model doesn't have."""
+        return tuple(NOT_FOR_TREES) if self.is_trees else ()
 
     @property
     def label_name(self) -> str:

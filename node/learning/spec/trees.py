@@ -10,6 +10,14 @@ TREES: Final = "trees"
 """The kind of model, and the name of the algorithm that trains it."""
 DEPTH_MAX: Final = 10
 ESTIMATORS_MAX: Final = 10_000
+TREES_NOT_PRIVATE: Final = "trees cannot be differentially private, because they grow from exact sums without noise"
+TREES_NOT_SURVIVAL: Final = "trees cannot predict survival, because the Cox loss compares rows with each other"
+NOT_FOR_TREES: Final = {
+    "clip": "trees don't standardize their inputs, so there is nothing to clip; remove it",
+    "training": "trees have no local training; remove [recipe.training], and put `learning_rate`, `class_weights` and "
+    "`positive_weight` (as `scale_pos_weight`) in [recipe.model]",
+}
+"""The fields that a recipe with trees doesn't have, and why."""
 
 
 class Trees(StrictModel):

@@ -10,7 +10,7 @@ from node.app.folder import settings
 from node.app.formats import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.app.formats.rules import rulesfile
 from node.app.tasks import taskfile
-from node.learning.spec import columns, recipe
+from node.learning.spec import columns, recipe, trees
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown
 from tests.tools.manual.fields import fields_table
@@ -33,6 +33,7 @@ PAGES: Mapping[str, Sections] = {
         "`[recipe.training]`": recipe.Training,
         "Linear model": recipe.Logistic,
         "MLP": recipe.Perceptron,
+        "Trees": trees.Trees,
         "Program": recipe.Program,
         "Program from a file": program_table.ProgramTable,
         "Numeric column": columns.Numeric,

@@ -228,7 +228,7 @@ def test_a_missing_field_is_named(tmp_path):
         ({"label": ""}, "label: must not be empty"),
         ({"label": {"name": "y"}}, "label: `kind` is required"),
         ({"label": {"kind": "survival", "name": "y"}}, "label.survival.event: required, but missing"),
-        ({"model": {"kind": "tree"}}, "model: `kind` must be one of 'logistic', 'mlp', 'program', not 'tree'"),
+        ({"model": {"kind": "tree"}}, "model: `kind` must be one of 'logistic', 'mlp', 'trees', 'program', not 'tree'"),
         ({"model": {"kind": "mlp", "hidden": []}}, "model.mlp.hidden: must not be empty"),
         ({"model": {"kind": "mlp", "hidden": ["a"]}}, "model.mlp.hidden.1: must be an integer"),
         ({"int": 1, "str": 2}, "int: there is no such key here; str: there is no such key here"),

@@ -1,0 +1,136 @@
+"""What differs in the job file of gradient-boosted trees: where its rounds go, and the settings that cannot apply.
+
+Users count boosting rounds, which the recipe holds. The ledger counts sums.
+"""
+
+from collections.abc import Mapping
+from difflib import get_close_matches
+from typing import Any, Final
+
+from node.app.formats.protection_tables import AggregationTable
+from node.learning.spec.trees import ESTIMATORS_MAX, TREES, Trees
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
+
+WORDS_MAX: Final = 1 << 24
+"""The most words in a sum. Every participant holds several copies of them."""
+_TOP_LEVEL_NAMES: Final = {"n_estimators": "rounds", "early_stopping_rounds": "patience"}
+_ALIASES: Final = {
+    "eta": "`learning_rate`",
+    "lambda": "`reg_lambda`",
+    "alpha": "`reg_alpha`",
+    "min_split_loss": "`gamma`",
+    "positive_weight": "`scale_pos_weight`",
+    "class_weight": "`class_weights`",
+    **dict.fromkeys(("num_boost_round", "num_round", "rounds"), "`rounds` at the top of the file"),
+    "patience": "`patience` at the top of the file",
+    **dict.fromkeys(("seed", "random_state"), "`seed` in [recipe]"),
+    "missing": "`missing` in each column",
+}
+_FIXED: Final = {
+    **dict.fromkeys(("objective", "num_class"), "the objective follows from the label"),
+    "eval_metric": "early stopping uses the validation loss",
+    "base_score": "the initial prediction is the pooled mean",
+    **dict.fromkeys(("tree_method", "updater", "booster"), "trees always grow from histograms"),
+    **dict.fromkeys(("grow_policy", "max_leaves"), "trees grow level by level, up to `max_depth`"),
+    **dict.fromkeys(("enable_categorical", "feature_types"), "each column has a `kind`, and categories are native"),
+    **dict.fromkeys(("n_jobs", "nthread", "device", "verbosity"), "each member decides how it runs a job"),
+    **dict.fromkeys(
+        ("subsample", "sampling_method", "colsample_bylevel", "colsample_bynode"),
+        "the only sampling is `colsample_bytree`",
+    ),
+}
+_UNSUPPORTED: Final = (
+    *("monotone_constraints", "interaction_constraints", "max_delta_step", "num_parallel_tree", "multi_strategy"),
+    *("max_cat_to_onehot", "max_cat_threshold", "feature_weights", "importance_type", "process_type", "refresh_leaf"),
+    *("rate_drop", "skip_drop", "one_drop", "sample_type", "normalize_type"),
+    *("huber_slope", "quantile_alpha", "tweedie_variance_power", "validate_parameters", "callbacks"),
+)
+
+
+def is_trees(recipe: Any) -> bool:
+    """Whether a job file's `recipe`, which may be any JSON, has trees as its model."""
+    match recipe:
+        case {"model": {"kind": str(kind)}}:
+            return kind == TREES
+    return False
+
+
+def with_top_level_rounds(job: Any) -> Any:
+    """Move `n_estimators` and `early_stopping_rounds` to `rounds` and `patience`. Raises `ValueError`."""
+    if not isinstance(job, Mapping) or not is_trees(job.get("recipe")):
+        return job
+    job, model = dict(job), dict(job["recipe"]["model"])
+    for setting, name in _TOP_LEVEL_NAMES.items():
+        if (value := model.pop(setting, None)) is None:
+            continue
+        if type(value) is not int or not 1 <= value <= ESTIMATORS_MAX:
+            raise ValueError(f"`{setting}` must be an integer from 1 to {ESTIMATORS_MAX}")
+        if job.setdefault(name, value) != value:
+            raise ValueError(f"`{name}` and `{setting}` mean the same, but differ; remove one of them")
+    return job | {"recipe": {**job["recipe"], "model": model}}
+
+
+def recipe_with_rounds(recipe: Mapping[str, Any], rounds: int, patience: int | None) -> dict[str, Any]:
+    """The recipe for the ledger. Raises `ValueError` for a setting that trees don't have."""
+    for name in recipe["model"]:
+        if name not in Trees.model_fields:
+            raise ValueError(_explain_unknown(name))
+    for name, value in (("rounds", rounds), ("patience", patience)):
+        if (value or 0) > ESTIMATORS_MAX:
+            raise ValueError(f"`{name}` must be at most {ESTIMATORS_MAX} for trees, not {value}")
+    stopping = {"early_stopping_rounds": patience} if patience and recipe.get("held_out") else {}
+    return {**recipe, "model": {**recipe["model"], "n_estimators": rounds, **stopping}}
+
+
+def _explain_unknown(name: str) -> str:
+    if name in _ALIASES:
+        return f"[recipe.model] has no `{name}`; use {_ALIASES[name]}"
+    if name in _FIXED or name in _UNSUPPORTED:
+        reason = f": {_FIXED[name]}" if name in _FIXED else ""
+        return f"Lepton's trees don't support XGBoost's `{name}`{reason}; remove it"
+    settings = [setting for setting in Trees.model_fields if setting not in ("kind", "version")]
+    closest = get_close_matches(name, settings, n=1)
+    advice = f"did you mean `{closest[0]}`?" if closest else f"their settings are {', '.join(settings)}"
+    return f"trees have no setting {name[:64]!r}; {advice}"
+
+
+def check_aggregation(table: AggregationTable) -> None:
+    """Raise `ValueError` for a setting that only FedAvg has."""
+    if table.rule != "fedavg":
+        raise ValueError(
+            f"trees cannot use {table.conflict}: they grow from the exact sum of all members' histograms, and a robust "
+            "rule discards values; remove it, or choose another model"
+        )
+    for name, reason in (
+        ("bits", "their sums must be exact"),
+        ("momentum", "they have no weights to average"),
+        ("max_update", "their histograms are never clipped"),
+    ):
+        if getattr(table, name):
+            raise ValueError(f"trees cannot use `{name}`, because {reason}; remove it from [aggregation]")
+
+
+def check_participants(count: int, table: AggregationTable, minimum: int | None, start_with: int | None) -> None:
+    """Raise `ValueError` unless the settings suit an exact job with `count` participants."""
+    for name, value in (("minimum", minimum), ("start_with", start_with)):
+        if value not in (None, count):
+            raise ValueError(
+                f"`{name}` is {value}, but trees need all {count} participants in every sum, because two sums that "
+                "differ by one member would reveal its histograms; remove it, and to train with fewer members, list "
+                "them in `participants`"
+            )
+    if declines_masks(table) and count >= SECURE_MINIMUM:
+        raise ValueError(
+            f"trees cannot use secure = false: with {SECURE_MINIMUM} or more participants, histograms are always "
+            "masked, because they reveal single rows; remove it"
+        )
+    if table.secure is True and count < SECURE_MINIMUM:
+        raise ValueError(
+            f"secure = true needs {SECURE_MINIMUM} participants, and the job has {count}; add participants, or remove "
+            "it if they may see each other's histograms"
+        )
+
+
+def declines_masks(table: AggregationTable) -> bool:
+    """Whether the file says `secure = false`. For trees, the default is to mask whenever that is possible."""
+    return table.secure is False and "secure" in table.model_fields_set
