@@ -48,17 +48,17 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             )
         if left_out and isinstance(recipe.model, Program):
             parts.append(
-                f"{_rows_have(left_out)} an unlisted category, which is ignored because a program's inputs are fixed "
+                f"{rows_have(left_out)} an unlisted category, which is ignored because a program's inputs are fixed "
                 "when the job is proposed; ask the proposer to list it"
             )
         elif left_out and recipe.start is None:
             parts.append(
-                f"{_rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
+                f"{rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
                 f"printable name; at most {ADDED_PER_COLUMN_MAX} per column and {ADDED_PER_MEMBER_MAX} in total), "
                 "which is ignored unless another participant adds it"
             )
         elif left_out:
-            parts.append(f"{_rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
+            parts.append(f"{rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
         notes += [f"column {column.name}: {'; '.join(parts)}"] * bool(parts)
     return notes
 
@@ -69,7 +69,7 @@ def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
     for name, undeclared in rows.undeclared.items():
         codes, known = rows.codes[name], [undeclared.code_of(category) for category in preprocessing.categories[name]]
         if unseen := np.count_nonzero((codes >= undeclared.first_code) & ~np.isin(codes, known)):
-            notes.append(f"column {name}: {_rows_have(unseen)} a category that the model does not know, and ignores")
+            notes.append(f"column {name}: {rows_have(unseen)} a category that the model does not know, and ignores")
     return notes
 
 
@@ -79,5 +79,6 @@ def max_growth(recipe: Recipe) -> int:
     return first_layer * min(ADDED_PER_COLUMN_MAX * len(open_columns(recipe)), ADDED_PER_MEMBER_MAX)
 
 
-def _rows_have(count: int | np.integer) -> str:
+def rows_have(count: int | np.integer) -> str:
+    """The start of a note about this many rows."""
     return "1 row has" if count == 1 else f"{count:,} rows have"

@@ -9,7 +9,6 @@ from typing import Any, Final
 import numpy as np
 import pyarrow
 
-from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
 from node.learning.data.range_errors import require_ranges
@@ -17,11 +16,13 @@ from node.learning.data.ranges import outside_model
 from node.learning.data.scan import describe_examples
 from node.learning.data.streams import SHUFFLED_STREAM
 from node.learning.data.table import Rows
+from node.learning.evaluation.forest_outputs import forest_outputs, notes_on_categories
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.validation import evaluate_rows, outputs_on
 from node.learning.program.loader import NoPredictionsError, ProgramError, program_function
 from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
@@ -73,10 +74,12 @@ def predict(
     """
     preprocessing, parameters = _open(file)
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
-    for line in (*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)):
+    for line in (*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)):
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
     recipe = preprocessing.recipe
+    if recipe.is_trees:
+        return [_for_user(recipe, output) for output in forest_outputs(recipe, decode_forest(parameters), rows)]
     if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
         raise ProgramError(SHUFFLED_STREAM)
     outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))

@@ -14,13 +14,13 @@ from typing import Final
 
 import numpy as np
 
-from node.learning.data.additions import notes_on_unseen
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
+from node.learning.evaluation.forest_outputs import notes_on_categories
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
 from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs, outputs_on
 from node.learning.program.loader import ProgramError
@@ -67,7 +67,7 @@ def report_on(
     rows = read_rows(reading, data, labelled=True, read_as=read_as)
     # An older model's program was never checked, and cannot be changed.
     notes = check_classes(rows, is_strict=recipe.follows_pytorch)
-    notes += [*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)]
+    notes += [*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)]
     if split is None and recipe.is_script and rows.examples is not None:
         if (own := rows.examples.own_split()) is None or not own.any():
             raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")

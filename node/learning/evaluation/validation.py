@@ -15,6 +15,7 @@ from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.evaluation.concordance import evaluate_survival
+from node.learning.evaluation.forest_outputs import forest_outputs
 from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
 from node.learning.program.loader import (
     ProgramError,
@@ -26,6 +27,7 @@ from node.learning.program.loader import (
 from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
@@ -49,7 +51,16 @@ class LabelledOutputs:
     predictions: Floats
 
     def evaluate(self, recipe: Recipe) -> Evaluation:
-        """Compute the label's built-in metrics."""
+        """Compute the label's built-in metrics. For trees, they include the loss if the job selects by it."""
+        evaluation = self._built_in(recipe)
+        if not recipe.is_trees or recipe.selected_metric != LOSS or not len(self.labels):
+            return evaluation
+        loss = evaluation.log_loss
+        if loss is None:
+            loss = math.sqrt(np.square(self.labels - self.predictions).mean())
+        return replace(evaluation, metrics={LOSS: loss}, selected=LOSS)
+
+    def _built_in(self, recipe: Recipe) -> Evaluation:
         if isinstance(recipe.label, Survival):
             return evaluate_survival(self.labels, self.predictions)
         if isinstance(recipe.label, Numeric):
@@ -72,6 +83,9 @@ def evaluate_with_outputs(
 ) -> tuple[Evaluation, LabelledOutputs | None]:
     """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
+    if recipe.is_trees:
+        pairs = outputs_on(preprocessing, parameters, rows)
+        return pairs.evaluate(recipe), pairs
     network, batches = _prepare(preprocessing, parameters, rows)
     selected = recipe.selected_metric
     with torch.no_grad():
@@ -96,6 +110,9 @@ def evaluate_with_outputs(
 
 def outputs_on(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
     """Return the labels and predictions of a job with a label. Raises `LearnerError`."""
+    if preprocessing.recipe.is_trees:
+        assert rows.labels is not None, "trees have a label for each row"
+        return LabelledOutputs(rows.labels, forest_outputs(preprocessing.recipe, decode_forest(parameters), rows))
     network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
         return _labelled_outputs(preprocessing, network, batches, rows.labels)

@@ -47,7 +47,6 @@ _Losses = Annotated[tuple[Annotated[float, Field(ge=0)], ...], Field(max_length=
 
 
 class _Feature(StrictModel):
-    added = ("part", "categories")
     column: Text
     part: DatePart | None = None
     categories: Annotated[tuple[str, ...], Field(max_length=len(_CATEGORIES))] | None = None

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from node.learning.spec.forest import LEAF, Forest
+from node.learning.spec.forest import LEAF, Forest, feature_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class Importance:
 
 def importances(forest: Forest) -> tuple[Importance, ...]:
     """Return every feature's importance, by descending gain. Ties keep the order of the features."""
-    count = len(forest.features)
+    count, names = len(forest.features), feature_names(forest.features)
     splits, gain, cover = np.zeros(count, np.int64), np.zeros(count), np.zeros(count)
     for tree in forest.trees:
         is_split = tree.feature != LEAF
@@ -35,7 +35,7 @@ def importances(forest: Forest) -> tuple[Importance, ...]:
     total = float(gain.sum()) or 1.0
     return tuple(
         Importance(
-            forest.features[at].name, int(splits[at]), float(gain[at]), float(gain[at]) / total, float(cover[at])
+            names[at], int(splits[at]), float(gain[at]), float(gain[at]) / total, float(cover[at])
         )
         for at in np.argsort(-gain, kind="stable")
     )
