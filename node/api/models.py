@@ -21,8 +21,11 @@ from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
 from node.learning.script.layout import Layout
+from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
+from node.learning.spec.trees import ESTIMATORS_MAX, Trees
+from node.learning.trees.summary import ForestSummary, summarize
 from node.learning.worker.local_state import local_beside, missed_rounds
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.programs.output import printable
@@ -40,11 +43,13 @@ class Model:
     digest: str
     """The SHA-256 of the file."""
     parameters: int
-    """The number of parameters."""
+    """The number of parameters, or for trees, of nodes."""
     preparation: dict[str, Any]
     """The preprocessing: the input columns and how they are scaled."""
     version: ModelVersion | None
     """The training round's metrics and contributors; None if the model was opened by path."""
+    trees: ForestSummary | None = None
+    """For gradient-boosted trees, their number, depth, best round and feature importances."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,12 +116,13 @@ class Models:
         self._session = session
 
     async def show(self, model: Path | str) -> Model:
-        """Return a model's digest, parameter count and preprocessing."""
+        """Return a model's digest, size and preprocessing, and the feature importances of trees."""
         path, version = await self._file_of(model)
         content = await run_in_thread(lambda: _read(path))
-        preprocessing, parameter_bytes = open_model(content)
-        digest = hashlib.sha256(content).hexdigest()
-        return Model(path, digest, len(parameter_bytes) // FLOAT32_BYTES, json.loads(preprocessing), version)
+        preprocessing, parameters = open_model(content)
+        trees = summarize(decode_forest(parameters)) if JobSpec.within(preprocessing).is_trees else None
+        size = len(parameters) // FLOAT32_BYTES if trees is None else trees.nodes
+        return Model(path, hashlib.sha256(content).hexdigest(), size, json.loads(preprocessing), version, trees)
 
     async def predict(
         self, model: Path | str, data: Path | str, *, accept_range: Sequence[str] = (), read_as: Sequence[str] = ()
@@ -232,7 +238,13 @@ class Models:
                 "a training script has its own loop, so Lepton cannot fine-tune its model. Load the result of "
                 f"`lepton model export {model} --out model.pt` in the script, and run it outside Lepton"
             )
-        start = spec.start
+        start, settings = spec.start, spec.recipe.model
+        if isinstance(settings, Trees):
+            if (rounds or 0) > ESTIMATORS_MAX or (learning_rate or 0) > 1:
+                raise InvalidArgument(f"for trees, --rounds must be at most {ESTIMATORS_MAX}, and --learning-rate 1")
+            rounds = rounds or min(
+                default_rounds(settings.n_estimators + (start.rounds if start else 0)), ESTIMATORS_MAX
+            )
         search = Search(rounds or default_rounds(job["rounds"] + (start.rounds if start else 0)), learning_rate)
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
@@ -388,6 +400,12 @@ class Models:
         for version in await self.list(id_.hex()):
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
+        if JobSpec.from_json((found := await self._job_of(model))["recipe"]).is_trees:
+            if found["state"] == "done" and round_:
+                raise InvalidArgument(f"a job with trees keeps only its final model; use {job} instead of {model}")
+            raise InvalidArgument(
+                f"job {job} has no model: trees have one only when their job is done, and its state is {found['state']}"
+            )
         raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
 
 

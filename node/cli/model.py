@@ -2,13 +2,15 @@
 
 import json as jsonlib
 from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from node.api.models import Predictions
-from node.api.shapes import ModelVersion
+from node.api import Member
+from node.api.models import Model, Predictions
+from node.api.shapes import Job, ModelVersion
 from node.app.common.units import counted
 from node.cli.common import (
     Json,
@@ -35,6 +37,7 @@ SHOWN_ROWS = 10
 SHOWN_COLUMNS = 5
 """A model may have hundreds of classes, which would not fit in a terminal."""
 EXPLAINED_COLUMNS = 12
+SHOWN_FEATURES = 15
 
 
 @commands.command()
@@ -118,12 +121,20 @@ def list_models(
 
     Example: lepton model list 3f9a
     """
+
+    async def get_models(member: Member) -> tuple[Job, list[ModelVersion]]:
+        return await member.jobs.get(job), await member.models.list(job)
+
     if job:
-        versions = call_member(context.obj, lambda member: member.models.list(job))
+        owner, versions = call_member(context.obj, get_models)
         if json:
             print_json(versions)
             return
-        print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, [_version_row(version) for version in versions])
+        rows = [
+            (_round_of(owner, version["training_round"]) + " (result)" * version["is_result"], *_version_row(version))
+            for version in versions
+        ]
+        print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, rows)
         return
     with_model = [
         summary
@@ -134,7 +145,13 @@ def list_models(
         print_json(with_model)
         return
     rows = [
-        (entry["id"][:16], entry["name"], entry["state"], entry["model_round"], _relative_path(entry["model_path"]))
+        (
+            entry["id"][:16],
+            entry["name"],
+            entry["state"],
+            _round_of(entry, entry["model_round"]),
+            _relative_path(entry["model_path"]),
+        )
         for entry in with_model
     ]
     print_table("models", ["job", "name", "state", "round", "file"], rows)
@@ -150,7 +167,8 @@ def show(
 ) -> None:
     """Show a model's digest, size and preprocessing.
 
-    For a job's model, also shows each contributor's row count and held-out metric.
+    For a job's model, also shows each contributor's row count and held-out metric. For trees, shows the most important
+    features, or with --json, all of them.
 
     Example: lepton model show 3f9a/7
 
@@ -163,26 +181,54 @@ def show(
         "digest": info.digest,
         "parameters": info.parameters,
         "preparation": info.preparation,
+        **({} if info.trees is None else {"trees": asdict(info.trees)}),
     }
     if json:
         print_json(described)
         return
-    rows = [("digest", info.digest), ("parameters", info.parameters)]
+    rows = [("digest", info.digest), *_size_rows(info)]
     if privacy := describe_privacy(JobSpec.from_json(info.preparation["recipe"]).recipe):
         rows.append(("differential privacy", privacy))
     if base := info.preparation.get("fine_tuned_from"):
         rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))
-    print_table(
-        str(info.path),
-        ["", ""],
-        [*rows, ("preprocessing", jsonlib.dumps(_without_source(info.preparation), indent=1, ensure_ascii=False))],
-    )
+    if info.trees is None:
+        rows.append(("preprocessing", jsonlib.dumps(_without_source(info.preparation), indent=1, ensure_ascii=False)))
+    print_table(str(info.path), ["", ""], rows)
+    _print_importances(info)
     if record is not None:
         contributors = [
             (org, f"{part['rows']:,}", number(record["members"].get(org)), part["data"])
             for org, part in record["contributors"].items()
         ]
         print_table("contributors", ["member", "training rows", "held-out metric", "data hash"], contributors)
+
+
+def _size_rows(info: Model) -> list[tuple[str, str]]:
+    if (trees := info.trees) is None:
+        return [("parameters", str(info.parameters))]
+    recipe = JobSpec.from_json(info.preparation["recipe"]).recipe
+    settings = recipe.model.model_dump(exclude={"kind", "version"}, exclude_none=True)
+    rows = [
+        ("label", f"{recipe.label_name} ({trees.objective})"),
+        ("trees", f"{trees.trees:,} from {counted(trees.rounds, 'boosting round')}, with {trees.nodes:,} nodes"),
+        ("depth", str(trees.depth)),
+    ]
+    if trees.best_round is not None:
+        loss = "log loss" if recipe.is_classification else "RMSE"
+        rows.append(("best round", f"{trees.best_round}, with a validation {loss} of {number(trees.validation_loss)}"))
+    shown = (f"{name}={jsonlib.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value != {})
+    return [*rows, ("settings", ", ".join(shown))]
+
+
+def _print_importances(info: Model) -> None:
+    if info.trees is None:
+        return
+    features = info.trees.importances
+    rows = [(one.feature, f"{one.share:.1%}", f"{one.splits:,}") for one in features[:SHOWN_FEATURES]]
+    title = "feature importance" + f": top {len(rows)} of {len(features)} (--json has all)" * (
+        len(rows) < len(features)
+    )
+    print_table(title, ["feature", "share of gain", "splits"], rows)
 
 
 def _without_source(preprocessing: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -280,10 +326,14 @@ def _print_meanings(predictions: Predictions) -> None:
 _VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "digest", "file"]
 
 
+def _round_of(job: Mapping[str, Any], training_round: int | None) -> str:
+    """For trees, the ledger's rounds are sums, which don't name a model."""
+    return "final" if job.get("boosting") else str(training_round)
+
+
 def _version_row(version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
-        f"{version['training_round']}{' (result)' if version['is_result'] else ''}",
         number(version["together"]),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),

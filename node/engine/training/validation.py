@@ -115,7 +115,9 @@ def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: in
         return "it held out no rows; train it with held_out = true"
     if job.result.training_round == 0:
         return "its best model is the initial one, from before any training"
-    rounds = [training.training_round(jobs, job.id, number + 1) for number in range(job.result.training_round)]
+    # Every round of an exact job has all participants.
+    numbers = range(job.result.training_round if job.exact else 1, job.result.training_round + 1)
+    rounds = [training.training_round(jobs, job.id, number) for number in numbers]
     contributors = [record.candidates for record in rounds if record is not None]
     trainers = sorted({org for each in contributors for org in each if not job.is_left_out(org)})
     if trainers != sorted(sites):

@@ -34,8 +34,6 @@ def importances(forest: Forest) -> tuple[Importance, ...]:
         cover += np.bincount(tested, tree.cover[is_split], count)
     total = float(gain.sum()) or 1.0
     return tuple(
-        Importance(
-            names[at], int(splits[at]), float(gain[at]), float(gain[at]) / total, float(cover[at])
-        )
+        Importance(names[at], int(splits[at]), float(gain[at]), float(gain[at]) / total, float(cover[at]))
         for at in np.argsort(-gain, kind="stable")
     )

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from node.app.formats import tree_job
 from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
@@ -67,7 +68,16 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
     if permitted_sources and isinstance(model := recipe.get("model"), dict) and "file" in model:
         recipe["model"] = _with_permitted_source(model, config["files"])
     require_no_program(recipe)
-    return recipe, int(config.get("rounds", described["rounds"]))
+    rounds = int(config.get("rounds", described["rounds"]))
+    if tree_job.is_trees(recipe):
+        patience = described.get("patience")
+        if patience is not None and type(patience) is not int:
+            raise InputError(f"{file.name}: `patience` must be an integer.")
+        try:
+            recipe = tree_job.recipe_with_rounds(recipe, rounds, patience)
+        except ValueError as error:
+            raise InputError(f"{file.name}: {error}.") from error
+    return recipe, rounds
 
 
 def _with_permitted_source(model: Mapping[str, Any], files: Mapping[str, str]) -> dict[str, Any]:
