@@ -1,0 +1,215 @@
+"""The public half of boosting: every member turns the same state and the same sum into the same next state.
+
+See docs/internals/trees.md. The daemon runs this module, so it imports neither pyarrow nor PyTorch.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Final, Literal
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.learning.spec.forest import Feature, Forest
+from node.learning.spec.forest_codec import FOREST_BYTES_MAX, decode_trees, encode_tree
+from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
+from node.learning.spec.recipe import Recipe
+from node.learning.trees import edges
+from node.learning.trees.features import features_of
+from node.learning.trees.layout import BINS_MAX, CATEGORIES_MAX, Layout
+from node.learning.trees.objectives import (
+    REGRESSION,
+    child_weight_of,
+    exponents_of,
+    objective_of,
+    outputs_of,
+    reported_loss,
+    settings_of,
+)
+from node.learning.trees.preparation import advance_preparation
+from node.learning.trees.splits import SPLIT, Scoring, Splits, best_splits, leaf_values, levels_of, node_sums, tree_of
+from node.learning.trees.state import LABELS_SUM, State, decode_state, encode_state
+from node.learning.trees.words import Integers, Total, require_possible
+from node.ml.ports import LearnerError
+
+GAIN_MIN: Final = 1e-6
+"""XGBoost's least gain of a split. It is multiplied by a mean squared error below 1, so that tiny labels work."""
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """How far a job is. Rounds are this job's boosting rounds, without inherited ones."""
+
+    stage: Literal["binning", "boosting"]
+    rounds: int
+    """The number of finished boosting rounds."""
+    best_round: int | None
+    """The round with the lowest validation loss so far, if there are validation rows."""
+    training_loss: tuple[float, ...]
+    """The pooled loss after 0, 1, 2, ... rounds. That of the latest round arrives with the next sum."""
+    validation_loss: tuple[float, ...]
+
+
+def sums_max(recipe: Recipe) -> int:
+    """Return the most sums that a job takes. The last one has only the losses of the last trees."""
+    settings = settings_of(recipe)
+    trees, depth = settings.n_estimators, settings.max_depth
+    return edges.SUMS_MAX + (trees + depth - 1 if settings.pipeline else trees * depth) + 1
+
+
+def length_bound(recipe: Recipe) -> int:
+    """Return the most words in a sum, whichever categories the members add."""
+    return Layout.of(recipe).length
+
+
+class Boosting:
+    """A job's state machine. Its methods raise `LearnerError`. Only `initial` uses `start`."""
+
+    def __init__(self, preprocessing: Preprocessing, start: Forest | None = None) -> None:
+        self._recipe, self._start = preprocessing.recipe, start
+        self._settings = settings_of(self._recipe)
+        self._objective, self._outputs = objective_of(self._recipe), outputs_of(self._recipe)
+        self._candidates = features_of(preprocessing)
+        self._layout = Layout.of(self._recipe, self._candidates)
+        self.length = self._layout.length
+        """The number of words in every sum."""
+
+    @property
+    def state_bytes_max(self) -> int:
+        """An upper bound on the size of any state."""
+        nodes = self._outputs << self._settings.max_depth
+        # A split and two nodes take at most 30 bytes and a set of categories.
+        trees = self._settings.n_estimators * nodes * (30 + BINS_MAX // 8)
+        inherited = FOREST_BYTES_MAX if self._start or self._recipe.start else 0
+        buckets = edges.SUMS_MAX * sum(map(edges.counts_max, self._layout.bins)) * edges.BUCKET.itemsize
+        return 2 * PREPROCESSING_BYTES_MAX + buckets + 4 * nodes * SPLIT.itemsize + trees + inherited
+
+    def initial(self) -> bytes:
+        """Return the state before the first sum."""
+        buckets = tuple(edges.all_keys()[: feature.categories is None] for feature in self._candidates)
+        if (start := self._start) is None:
+            return encode_state(State(self._candidates, buckets=buckets))
+        self._check_start(start)
+        trees = b"".join(map(encode_tree, start.trees))
+        state = State(start.features, buckets=buckets, base=start.base, inherited=start.rounds)
+        return encode_state(replace(state, trees=trees, settled_bytes=len(trees)))
+
+    def advance(self, state: bytes, total: NDArray[np.integer]) -> bytes | Forest:
+        """Return the next state, or the model if the job is done. `total` is the untrusted sum of all words."""
+        require_possible(total.shape == (self.length,), "it has the wrong length")
+        current, words = decode_state(state), Total(total)
+        if current.sums > LABELS_SUM:
+            current = self._read_losses(current, words)
+        if self._is_done(current):
+            return self._forest(current)
+        current = self._grow(current, words) if current.edges else advance_preparation(self._layout, current, words)
+        words.require_end()
+        return encode_state(replace(self._plan(current) if current.edges else current, sums=current.sums + 1))
+
+    def progress(self, state: bytes) -> Progress:
+        """Return what a state says about the job's progress."""
+        current = decode_state(state)
+        stage: Final = "boosting" if current.edges else "binning"
+        return Progress(stage, current.rounds, _best_round(current), current.training_loss, current.validation_loss)
+
+    def forest(self, state: bytes) -> Forest:
+        """Return the model if the job ended at this state, which must have a finished round."""
+        return self._forest(decode_state(state))
+
+    def _check_start(self, start: Forest) -> None:
+        def kinds(features: tuple[Feature, ...]) -> list[object]:
+            return [(feature.column, feature.part, feature.categories is None) for feature in features]
+
+        matches = (start.objective, len(start.base)) == (self._objective, self._outputs)
+        if not matches or kinds(start.features) != kinds(self._candidates):
+            raise LearnerError("The start model has another label or other columns. Continue it with its own recipe.")
+        for feature, bins in zip(start.features, self._layout.bins, strict=True):
+            if len(feature.categories or ()) > bins:
+                raise LearnerError(
+                    f"The start model has more categories of {feature.column} than the recipe, or over "
+                    f"{CATEGORIES_MAX}. Train a new model instead."
+                )
+
+    def _read_losses(self, state: State, total: Total) -> State:
+        sums = total.reals(2)
+        require_possible(min(sums) >= 0 and (state.weights[1] > 0 or not sums[1]), "a loss is negative or has no rows")
+        if len(state.training_loss) > state.rounds:
+            return state
+        losses = [reported_loss(self._objective, *pair) for pair in zip(sums, state.weights, strict=True) if pair[1]]
+        return replace(
+            state,
+            training_loss=(*state.training_loss, losses[0]),
+            validation_loss=(*state.validation_loss, *losses[1:]),
+        )
+
+    def _is_done(self, state: State) -> bool:
+        patience, best = self._settings.early_stopping_rounds, _best_round(state)
+        is_stalled = patience is not None and best is not None and state.rounds - best >= patience
+        return is_stalled or state.rounds == self._settings.n_estimators
+
+    def _grow(self, state: State, total: Total) -> State:
+        """Add a level to every growing tree, and finish those that reach the last one."""
+        scale = min(1.0, state.training_loss[-1]) if self._objective == REGRESSION else 1.0
+        exponents = state.exponents[0], state.exponents[1]
+        scoring = Scoring(self._settings, child_weight_of(self._recipe), GAIN_MIN * scale * scale, exponents)
+        grown = self._add_levels(scoring, state, total)
+        finished = [(splits, sums) for splits, sums in grown if levels_of(splits) == self._settings.max_depth]
+        trees = [encode_tree(tree_of(scoring, splits, sums, state.features, state.edges)) for splits, sums in finished]
+        return replace(
+            state,
+            growing=tuple(splits for splits, _ in grown[len(finished) :]),
+            latest=tuple(splits for splits, _ in finished),
+            latest_values=tuple(leaf_values(scoring, sums) for _, sums in finished),
+            trees=b"".join([state.trees, *trees]),
+            settled_bytes=len(state.trees),
+            rounds=state.rounds + bool(finished),
+        )
+
+    def _add_levels(self, scoring: Scoring, state: State, total: Total) -> list[tuple[Splits, Integers]]:
+        """Return each growing tree with one more level, and the sums of the nodes below that."""
+        grown, roots, all_sizes = [], [], state.sizes
+        for index, splits in enumerate(state.growing):
+            features = self._layout.sample(state.usable, (state.inherited + state.rounds) * self._outputs + index)
+            sizes = [all_sizes[at] for at in features]
+            histograms = total.integers(2 * (len(splits) + 1) * sum(sizes)).reshape(2, len(splits) + 1, -1)
+            sums = node_sums(splits, histograms, sizes)
+            roots.append(sums.sum(axis=1))
+            require_possible((roots[-1] == roots[index % self._outputs]).all(), "two trees have different totals")
+            is_categorical = [state.features[at].categories is not None for at in features]
+            level, children = best_splits(scoring, histograms, sums, features, sizes, is_categorical)
+            grown.append((np.concatenate([splits, level]), children))
+        if not state.trees:
+            _require_weight(scoring, max(float(scoring.cover(root)) for root in roots))
+        return grown
+
+    def _plan(self, state: State) -> State:
+        """Start the next round's trees if it is time, and set the scale of the next sum."""
+        started = state.rounds + len(state.growing) // self._outputs
+        starts = started < self._settings.n_estimators and (self._settings.pipeline or not state.growing)
+        step = max((float(np.abs(values).max()) for values in state.latest_values), default=0.0)
+        return replace(
+            state,
+            growing=state.growing + (np.zeros(0, SPLIT),) * (self._outputs * starts),
+            exponents=exponents_of(self._objective, state.weights[0], state.training_loss[-1], step),
+        )
+
+    def _forest(self, state: State) -> Forest:
+        best = _best_round(state)
+        if best is None or self._settings.early_stopping_rounds is None:
+            best = min(state.rounds, max(1, len(state.training_loss) - 1))
+        trees = decode_trees(state.trees)[: (state.inherited + best) * self._outputs]
+        losses = state.training_loss, state.validation_loss
+        return Forest(self._objective, state.features, state.base, trees, *losses, state.inherited)
+
+
+def _best_round(state: State) -> int | None:
+    # A continued model may stay as it was, but a new one has at least one round.
+    candidates = range(0 if state.inherited else 1, len(state.validation_loss))
+    return min(candidates, key=state.validation_loss.__getitem__, default=None)
+
+
+def _require_weight(scoring: Scoring, cover: float) -> None:
+    if cover < 2 * scoring.child_weight:
+        raise LearnerError(
+            f"No split is possible: the Hessians of all training rows sum to {cover:.3g}, but each of two leaves needs "
+            f"min_child_weight = {scoring.child_weight:g}. Lower min_child_weight, or add rows."
+        )
