@@ -11,11 +11,11 @@ from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
 from node.tables.matching import category_patterns, fold, literal, padded, with_categories
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
-from node.tables.raw import Batch
+from node.tables.raw import Batch, BrokenRow
 from node.tables.read_as import parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
-from node.tables.typed import as_python, as_text, plain, typed, with_types
+from node.tables.typed import as_python, as_text, plain, to_canonical_type, typed, with_types
 from node.tables.validation import Fit, Fitting, Misfit, describe_ranges
 from node.tables.writing import open_writer, with_output_types
 
@@ -24,6 +24,7 @@ __all__ = [
     "MISSING_MARKERS",
     "NA_VALUES",
     "Batch",
+    "BrokenRow",
     "Conversions",
     "Converter",
     "DraftColumn",
@@ -50,6 +51,7 @@ __all__ = [
     "parse_read_as",
     "plain",
     "read_conversions",
+    "to_canonical_type",
     "typed",
     "with_categories",
     "with_output_types",

@@ -5,7 +5,7 @@ rows in standard form. Cells stored as text stay text. Rows are numbered from 1,
 unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from types import MappingProxyType
@@ -41,6 +41,8 @@ class Rows:
     """The number of rows, including unreadable ones."""
     broken: BrokenRow | None
     """The first unreadable row."""
+    reread: Callable[[Collection[str]], Iterator[Batch]]
+    """Like `batches`, for some of the columns, without inferring their format again."""
 
 
 def open_rows(
@@ -82,8 +84,12 @@ def open_rows(
     ]
     names = {name: renames.get(name, name) for name in selected}
     types = {names[name]: notations[name].type for name in selected}
+
+    def reread(wanted: Collection[str]) -> Iterator[Batch]:
+        return _batches(table, notations, {old: new for old, new in names.items() if new in wanted}, scan)
+
     batches = _batches(table, notations, names, scan)
-    return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken)
+    return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread)
 
 
 def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:

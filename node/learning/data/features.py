@@ -264,18 +264,17 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
     """Return the encoded statistics of these rows. With `withhold`, small groups are suppressed."""
     if recipe.privacy is not None:
         return write_blob({}, {})
-    numeric: dict[str, Any] = {}
+    numeric = {}
     categories = {}
     for column in recipe.columns:
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
-            # A memoryview yields Python floats like a list, at a quarter of the memory.
-            numeric[column.name] = values[~np.isnan(values)].data
+            numeric[column.name] = values[~np.isnan(values)]
         elif not isinstance(column, Date):
             codes = rows.codes[column.name]
             declared = categories_of(column)
             counts = np.bincount(codes[codes >= 0], minlength=len(declared)).tolist()
             categories[column.name] = dict(zip(declared, counts[: len(declared)], strict=True))
     if isinstance(recipe.label, Numeric) and rows.labels is not None:
-        numeric[recipe.label.name] = rows.labels.tolist()
+        numeric[recipe.label.name] = rows.labels
     return write_blob(numeric, categories, additions_of(recipe, rows), withhold=withhold)

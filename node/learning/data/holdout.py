@@ -37,11 +37,11 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
     if not recipe.held_out:
         return rows, None
     is_held_out = held_out_mask(recipe, rows, data, split_key)
-    held_out = rows.part(np.flatnonzero(is_held_out).tolist())
+    held_out = rows.part(np.flatnonzero(is_held_out))
     if recipe.privacy is not None:
         weights = np.where(is_held_out, 0.0, 1.0 if rows.weights is None else rows.weights)
         return replace(rows, weights=weights), held_out
-    return rows.part(np.flatnonzero(~is_held_out).tolist()), held_out
+    return rows.part(np.flatnonzero(~is_held_out)), held_out
 
 
 def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Mask:

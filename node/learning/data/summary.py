@@ -1,6 +1,6 @@
 """Summarizes a member's data: statistics for the other participants, and warnings for its owner."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,19 +11,20 @@ from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.ranges import outside_recipe
+from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
 from node.learning.data.table import Floats, Rows
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Program, Recipe
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN, waived_protections
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 
 _SCALE_MAX: Final = 10
 """Usual initializations and learning rates suit targets within this factor of 1."""
 
 
 def summarize(
-    recipe_json: bytes, data: Path, split_key: bytes = b"", loaded: Rows | None = None
+    recipe_json: bytes, data: Path, split_key: bytes = b"", loaded: Rows | StreamedRows | None = None
 ) -> tuple[dict[str, Any], list[bytes]]:
     """Return the header and parts of the reply to a `statistics` request.
 
@@ -31,8 +32,14 @@ def summarize(
     """
     recipe = JobSpec.parse(recipe_json).recipe
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
-    check_classes(all_rows, is_strict=True)
-    rows, held_out = split_holdout(recipe, all_rows, data, split_key)
+    parts: Iterable[tuple[Recipe, Rows]]
+    if isinstance(all_rows, StreamedRows):
+        rows, held_out = all_rows.training_rows(), None
+        parts, all_rows = all_rows.by_column(rows), all_rows.resident
+    else:
+        check_classes(all_rows, is_strict=True)
+        rows, held_out = split_holdout(recipe, all_rows, data, split_key)
+        parts = [(recipe, rows)]
     notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append(
@@ -55,7 +62,12 @@ def summarize(
         notes += _notes_on_classes(recipe, rows.labels)
     elif isinstance(recipe.model, Program):
         notes += _notes_on_units(recipe, rows.labels)
-    if not recipe.uses_load_data and _are_identical(rows):
+    are_identical, outside, blobs = not recipe.uses_load_data, {}, []
+    for part_recipe, part in parts:
+        are_identical = are_identical and _are_identical(part)
+        outside |= outside_recipe(part_recipe, part)
+        blobs.append(statistics_of(part_recipe, part))
+    if are_identical:
         notes.append(
             f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
             "the job's columns"
@@ -66,20 +78,17 @@ def summarize(
             "rows": rows.count,
             "notes": notes,
             "reading": all_rows.reading,
-            "outside": outside_recipe(recipe, rows),
+            "outside": outside,
         },
-        [statistics_of(recipe, rows)],
+        blobs if len(blobs) == 1 else [merge_blobs(blobs)],
     )
 
 
 def _are_identical(rows: Rows) -> bool:
     """Whether there are several rows, and all have the same inputs."""
     columns: list[np.ndarray[Any, Any]] = [*rows.numeric.values(), *rows.codes.values()]
-    # Comparing row by row avoids a copy, and usually stops at the second row.
     return rows.count > 1 and all(
-        np.array_equal(values[0], values[index], equal_nan=values.dtype.kind == "f")
-        for index in range(1, rows.count)
-        for values in columns
+        np.array_equal(values[1:], values[:-1], equal_nan=values.dtype.kind == "f") for values in columns
     )
 
 
@@ -104,12 +113,23 @@ def _notes_on_units(recipe: Recipe, labels: Floats) -> Iterator[str]:
 def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     """Return warnings about classes that are too small, and about data with a single class."""
     names = recipe.classes or ("0", "1")
-    is_trainable = rows_to_train_on(recipe, labels) if recipe.privacy is None else np.ones(len(labels), np.bool_)
-    notes = [
-        f"column {recipe.label_name}: excluded label {names[index]} from training; it has fewer than "
-        f"{CATEGORY_ROWS_MIN} rows, which an update could reveal"
-        for index in np.unique(labels[~is_trainable]).astype(int)
-    ]
+    if recipe.is_trees:
+        # Excluding rows would make the trees depend on how the rows are partitioned.
+        require_enough_examples(len(labels))
+        is_trainable = np.ones(len(labels), np.bool_)
+        notes = [
+            f"column {recipe.label_name}: label {names[index]} has fewer than {CATEGORY_ROWS_MIN} training rows, which "
+            "the histograms could reveal"
+            for index, count in enumerate(np.bincount(labels.astype(np.int64)))
+            if 0 < count < CATEGORY_ROWS_MIN
+        ]
+    else:
+        is_trainable = rows_to_train_on(recipe, labels) if recipe.privacy is None else np.ones(len(labels), np.bool_)
+        notes = [
+            f"column {recipe.label_name}: excluded label {names[index]} from training; it has fewer than "
+            f"{CATEGORY_ROWS_MIN} rows, which an update could reveal"
+            for index in np.unique(labels[~is_trainable]).astype(int)
+        ]
     trained_classes = np.unique(labels[is_trainable]).astype(int)
     if len(trained_classes) == 1:
         only_class = names[trained_classes[0]]

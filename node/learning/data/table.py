@@ -7,8 +7,8 @@ because they end up in logs. This module runs in the worker and in commands, nev
 import contextlib
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
@@ -16,14 +16,25 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node import tables
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
-from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
+from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
 from node.ml.ports import LearnerError
-from node.tables import TableError, cause_of, file_source, open_rows, parse_read_as, plain, typed, with_categories
+from node.tables import (
+    Batch,
+    TableError,
+    cause_of,
+    file_source,
+    open_rows,
+    parse_read_as,
+    plain,
+    typed,
+    with_categories,
+)
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.
@@ -39,6 +50,7 @@ _SHOWN_CLASSES_MAX: Final = 20
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
+RowNumbers = np.ndarray[tuple[int], np.dtype[np.int64]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +101,7 @@ class _Column:
 
     name: str
     cells: pa.Array
-    rows: np.ndarray[tuple[int], np.dtype[np.int64]]
+    rows: RowNumbers
 
     def reject_where(self, invalid: Any, reason: str) -> None:
         """Raise `LearnerError` for the first row in which `invalid` is true, if any."""
@@ -100,10 +112,12 @@ class _Column:
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
     """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
-    required = [column.name for column in recipe.columns]
-    if labelled:
-        event = recipe.label.event if isinstance(recipe.label, Survival) else None
-        required += [recipe.label_name, *filter(None, [event, recipe.weight])]
+    return collect_rows(recipe, path, open_columns(recipe, path, labelled=labelled, read_as=read_as), labelled=labelled)
+
+
+def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:
+    """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
+    required = [column.name for column in recipe.columns] + (label_columns(recipe) if labelled else [])
     categorical = {
         column.name: (*column.categories, *column.missing)
         for column in recipe.columns
@@ -111,20 +125,39 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     }
     if recipe.classes:
         categorical[recipe.label_name] = tuple(recipe.classes)
-    table, rows, reading = _read(path, read_as, columns=required, texts=categorical, only=True)
-    missing_columns = [name for name in required if name not in table.column_names]
+    opened = _open(path, read_as, columns=required, texts=categorical, only=True)
+    missing_columns = [name for name in required if name not in opened.names]
     if missing_columns:
         noun = "column" if len(missing_columns) == 1 else "columns"
         raise LearnerError(
             f"{path.name} is missing the {noun} {_format_names(missing_columns)}, which the recipe requires."
         )
+    return opened
+
+
+def label_columns(recipe: Recipe) -> list[str]:
+    """Return the names of the columns that hold the label and the sample weight."""
+    event = recipe.label.event if isinstance(recipe.label, Survival) else None
+    return [recipe.label_name, *filter(None, [event, recipe.weight])]
+
+
+def collect_rows(recipe: Recipe, path: Path, opened: tables.Rows, *, labelled: bool) -> Rows:
+    """Load and validate all rows from `open_columns`. Raises `LearnerError`."""
+    table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
+    return replace(parse_rows(recipe, recipe.columns, table, rows, labelled=labelled), reading=opened.notes)
+
+
+def parse_rows(
+    recipe: Recipe, columns: Sequence[Column], table: pa.Table, rows: RowNumbers, *, labelled: bool = False
+) -> Rows:
+    """Validate some of the recipe's columns in order, and then the label. Raises `LearnerError`."""
     numeric: dict[str, Floats] = {}
     codes: dict[str, Codes] = {}
     undeclared: dict[str, Undeclared] = {}
     notes: list[str] = []
-    for declared in recipe.columns:
+    for declared in columns:
         column = _Column(declared.name, _normalize_cells(table[declared.name]), rows)
         if isinstance(declared, Numeric | Date):
             numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
@@ -149,27 +182,43 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
         labels = _labels(recipe, table, rows)
         if recipe.weight is not None:
             weights = _weights(_Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
-    return Rows(table.num_rows, numeric, codes, labels, tuple(notes), tuple(reading), weights, undeclared=undeclared)
+    return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
 def read_table(path: Path) -> pa.Table:
     """Read all columns of a file without converting text cells. Raises `LearnerError`."""
-    return _read(path)[0]
+    return joined(checked_batches(path, _open(path).batches))[0]
 
 
-def _read(
-    path: Path, read_as: Sequence[str] = (), **options: Any
-) -> tuple[pa.Table, np.ndarray[tuple[int], np.dtype[np.int64]], list[str]]:
-    """Return the table, its row numbers and parsing notes. `options` are passed to `open_rows`."""
+def checked_batches(path: Path, batches: Iterator[Batch]) -> Iterator[Batch]:
+    """Yield `batches`. Raises `LearnerError` if a row is unreadable."""
     try:
-        rows = open_rows(file_source(path), read_as=parse_read_as(read_as), **options)
-        batches = list(rows.batches)
+        for batch in batches:
+            _reject_broken(path, batch.broken[0] if batch.broken else None)
+            yield batch
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    if broken := [row for batch in batches for row in batch.broken]:
-        raise LearnerError(f"{path.name}, row {broken[0].row}: {broken[0].reason}.")
-    table = pa.Table.from_batches([batch.cells for batch in batches])
-    return table, np.concatenate([batch.rows for batch in batches]), list(rows.notes)
+
+
+def joined(batches: Iterable[Batch]) -> tuple[pa.Table, RowNumbers]:
+    """Return the cells and the row numbers of at least one batch."""
+    cells, rows = zip(*((batch.cells, batch.rows) for batch in batches), strict=True)
+    return pa.Table.from_batches(cells), np.concatenate(rows)
+
+
+def _open(path: Path, read_as: Sequence[str] = (), **options: Any) -> tables.Rows:
+    """Scan a file. `options` are passed to `open_rows`."""
+    try:
+        opened = open_rows(file_source(path), read_as=parse_read_as(read_as), **options)
+    except TableError as error:
+        raise LearnerError(f"{error}.") from error
+    _reject_broken(path, opened.broken)
+    return opened
+
+
+def _reject_broken(path: Path, broken: tables.BrokenRow | None) -> None:
+    if broken is not None:
+        raise LearnerError(f"{path.name}, row {broken.row}: {broken.reason}.")
 
 
 def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:

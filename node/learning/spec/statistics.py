@@ -10,9 +10,10 @@ one row, or in their missing-value markers, would reveal that row.
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from statistics import median_high
 from typing import Annotated, Final, Literal
 
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
 from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
@@ -77,10 +78,12 @@ class Scaling:
 _CONSTANT: Final = Moments(mean=0.0, spread=0.0)
 
 
-def moments(values: Sequence[float]) -> Moments:
+def moments(values: ArrayLike) -> Moments:
     """Round the spread to a power of two and the mean to a quarter of the spread. Constant values give zeros."""
-    mean = math.fsum(values) / len(values)
-    spread = math.sqrt(math.fsum((value - mean) ** 2 for value in values) / len(values))
+    values = np.ascontiguousarray(values, np.float64)
+    # A memoryview yields Python floats, which `fsum` adds faster than NumPy's.
+    mean = math.fsum(values.data) / len(values)
+    spread = math.sqrt(math.fsum(np.square(values - mean).data) / len(values))
     if spread <= max(ROUNDING * abs(mean), SPREAD_MIN):
         return _CONSTANT
     spread = 2.0 ** round(math.log2(spread))
@@ -89,7 +92,7 @@ def moments(values: Sequence[float]) -> Moments:
 
 
 def write_blob(
-    numeric: Mapping[str, Sequence[float]],
+    numeric: Mapping[str, Sequence[float] | NDArray[np.float64]],
     categories: Mapping[str, Mapping[str, int]],
     additions: Mapping[str, tuple[str, ...]] | None = None,
     *,
@@ -117,10 +120,23 @@ def write_blob(
     return canonical_json(blob.model_dump())
 
 
-def _count_differing(values: Sequence[float]) -> int:
+def merge_blobs(blobs: Sequence[bytes]) -> bytes:
+    """Join a member's own statistics of disjoint sets of columns."""
+    parts = [Blob.model_validate_json(blob) for blob in blobs]
+    merged = Blob(
+        version=2,
+        numeric={name: value for part in parts for name, value in part.numeric.items()},
+        categories={name: value for part in parts for name, value in part.categories.items()},
+        additions={name: value for part in parts for name, value in part.additions.items()},
+    )
+    return canonical_json(merged.model_dump())
+
+
+def _count_differing(values: ArrayLike) -> int:
     """Count the values that differ from the median, which is also the mode if few differ."""
-    middle = median_high(values)
-    return sum(value != middle for value in values)
+    values = np.asarray(values, np.float64)
+    middle = len(values) // 2
+    return int(np.count_nonzero(values != np.partition(values, middle)[middle]))
 
 
 def read_blob(recipe: Recipe, data: bytes) -> Blob:

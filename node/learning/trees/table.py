@@ -1,21 +1,20 @@
 """A member's rows, as the trees need them."""
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.learning.data.holdout import split_holdout
-from node.learning.data.table import Floats, Rows, read_rows
+from node.learning.data.streaming import StreamedRows, block_rows, read_or_stream
+from node.learning.data.table import Floats, Rows
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import Recipe
 from node.learning.trees.histograms import Bins
 from node.learning.trees.matrix import matrix_of
-
-BLOCK_CELLS: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -58,15 +57,23 @@ class Table:
         return columns
 
 
-def open_table(recipe: Recipe, path: Path, split_key: bytes) -> Table:
-    """Validate a member's file and split its rows. Raises `LearnerError`."""
-    return table_of(recipe, *split_holdout(recipe, read_rows(recipe, path, labelled=True), path, split_key))
+def open_table(recipe: Recipe, path: Path, split_key: bytes, loaded: Rows | StreamedRows | None = None) -> Table:
+    """Validate a member's file and split its rows. Pass `loaded` to skip the validation. Raises `LearnerError`."""
+    rows = read_or_stream(recipe, path, split_key) if loaded is None else loaded
+    if isinstance(rows, Rows):
+        return table_of(recipe, *split_holdout(recipe, rows, path, split_key))
+    order = np.argsort(rows.is_held_out, kind="stable")
+    labels, weights = rows.resident.labels, rows.resident.weights
+    assert labels is not None
+    # The table has its own copies.
+    rest = replace(rows, resident=replace(rows.resident, labels=None, weights=None))
+    return Table(recipe, rows.training, labels[order], None if weights is None else weights[order], rest.by_block)
 
 
 def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Table:
     """Return a table of labelled rows that are in memory."""
     runs = [(0, training)] if held_out is None else [(0, training), (training.count, held_out)]
-    step = max(1, BLOCK_CELLS // len(recipe.columns))
+    step = block_rows(len(recipe.columns))
 
     def parts() -> Iterator[tuple[int, Rows]]:
         for first, rows in runs:
