@@ -15,7 +15,9 @@ from node.app.formats import modelcard
 from node.app.formats.modelcard import ModelCardError, VerifiedCard
 from node.base.types import Digest
 from node.edge.storage import SqliteReader, read_genesis
-from node.ledger.audit.job_record import read_job
+from node.engine.training.files import model_path
+from node.learning.spec.job import JobSpec
+from node.ledger.audit.job_record import JobRecord
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 
@@ -41,6 +43,8 @@ class ModelCards:
     ) -> str:
         """Return the card of a job's result as HTML.
 
+        A tree job's card has its pooled losses and feature importances, if this member has the model file.
+
         The keyword arguments add this member's own results, marked as not verifiable. They need the daemon.
 
         Args:
@@ -56,7 +60,7 @@ class ModelCards:
         if compare and data is not None:
             raise InvalidArgument("--compare uses this member's validation rows, so it cannot be combined with --data")
         org = self._session.settings.org
-        record = await self._read(lambda reader: read_job(reader, _find(reader, job)))
+        record = await self._read(lambda reader: modelcard.read_record(reader, _find(reader, job)))
         own = None
         if evaluate or compare or data is not None:
             if org not in record.proposed.terms.participants:
@@ -65,7 +69,17 @@ class ModelCards:
             results = await (models.finetune(id_) if compare else models.evaluate(id_, data=data))
             own = modelcard.own_results_of(org, results, is_validation=data is None)
         genesis = read_genesis(self._folder.genesis)
-        return await self._read(lambda reader: modelcard.write_card(genesis, reader, reader, record.id, own))
+        file = await run_in_thread(lambda: self._tree_model(record))
+        return await self._read(
+            lambda reader: modelcard.write_card(genesis, reader, reader, record.id, own, model=file)
+        )
+
+    def _tree_model(self, record: JobRecord) -> Path | None:
+        """The file of a tree job's result, if this member has it."""
+        if not JobSpec.lenient(record.proposed.terms.recipe).is_trees:
+            return None
+        path = model_path(self._folder.models, record.id, record.result.training_round)
+        return path if self._session.settings.org in record.proposed.terms.participants and path.exists() else None
 
     async def _read(self, query: Callable[[SqliteReader], T]) -> T:
         def read() -> T:

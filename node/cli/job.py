@@ -14,7 +14,9 @@ from rich.table import Table
 from node.api import Member, Outcome
 from node.api.shapes import Job, Status
 from node.app.formats.jobfile import DEADLINE_MS
+from node.app.jobs.progress import reason_of, round_count
 from node.cli import jobfile, joblogs, joboutputs
+from node.cli.boosting import RoundLines, activity, outcome_lines, print_losses, progress_cells
 from node.cli.common import (
     CommandError,
     Json,
@@ -295,10 +297,7 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
     if json:
         print_json(jobs)
         return
-    rows = [
-        (job["id"][:16], job["name"], job_state(job), f"{job['training_round']}/{job['rounds']}", job["reason"])
-        for job in jobs
-    ]
+    rows = [(job["id"][:16], job["name"], job_state(job), round_count(job), reason_of(job)) for job in jobs]
     print_table("jobs", ["id", "name", "state", "round", "reason"], rows)
     print_truncation_hint(jobs, "lepton job show ID")
 
@@ -317,7 +316,10 @@ def show(context: typer.Context, job: JobId, json: Json = False) -> None:
         return
     status = call_member(context.obj, lambda member: member.status()) if details.get("failing") else None
     print_job(details, "" if status is None else local_error(details, status))
-    print_metrics(details)
+    if boosting := details.get("boosting"):
+        print_losses(details, boosting)
+    else:
+        print_metrics(details)
 
 
 @commands.command()
@@ -338,15 +340,17 @@ def compare(context: typer.Context, first: JobId, second: JobId, json: Json = Fa
 
 
 @commands.command()
-def watch(context: typer.Context, job: JobId) -> None:
+def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Show a job's progress until it ends.
 
-    Exits with code 0 only if the job finishes successfully.
+    Exits with code 0 only if the job finishes successfully. With --json, it prints only the job that has ended.
 
     Example: lepton job watch 3f9a
     """
-    ended, status = call_member(context.obj, lambda member: _watch_until_ended(member, job))
-    if not console.is_terminal:
+    ended, status = call_member(context.obj, lambda member: (_wait if json else _watch_until_ended)(member, job))
+    if json:
+        print_json(ended)
+    elif not console.is_terminal:
         # In a pipe, `Live` prints no newline after its last table.
         console.print()
     if len(ended["unused_rounds"]) > 1:
@@ -355,7 +359,10 @@ def watch(context: typer.Context, job: JobId) -> None:
         error = local_error(ended, status)
         suffix = f". Error on this member: {error}" if error else ""
         raise CommandError(f"the job did not finish ({ended['state']}): {ended['reason']}{suffix}")
-    lines = [f"Training finished. Model SHA-256: {ended['model']}"]
+    if json:
+        return
+    lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
+    lines.append(f"Training finished. Model SHA-256: {ended['model']}")
     if ended["model_path"] is not None:
         lines.append(f"Saved to {ended['model_path']}")
         lines.append(f"To use it, run: {_command_for_model(ended)}")
@@ -368,10 +375,16 @@ def _command_for_model(job: Job) -> str:
     return f"lepton model predict {job['id'][:16]} --data FILE"
 
 
+async def _wait(member: Member, job: str) -> tuple[Job, Status]:
+    async for latest in member.jobs.watch(job):
+        last = latest
+    return last
+
+
 async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
     """Display a job's progress until it ends. Returns the job and the member's last status."""
     last_line = ""
-    notices = Notices()
+    notices, rounds = Notices(), RoundLines()
     last_evaluated = -1
     with Live(console=console, refresh_per_second=4) as live:
         async for current, status in member.jobs.watch(job):
@@ -380,11 +393,16 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
             for message in notices.new(current, status):
                 # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
                 print(sanitize(message, keep_newlines=False), file=sys.stderr)
-            for entry in current["figures"]:
-                if entry["is_complete"] and entry["training_round"] > last_evaluated:
-                    last_evaluated = entry["training_round"]
-                    console.print(round_line(current, entry), markup=False, highlight=False)
-            line = f"{_state(current)}; training round {current['training_round']} of {current['rounds']}"
+            if boosting := current.get("boosting"):
+                lines = rounds.new(current, boosting)
+                line = "; ".join(filter(None, (_state(current), activity(current, boosting))))
+            else:
+                fresh = [e for e in current["figures"] if e["is_complete"] and e["training_round"] > last_evaluated]
+                last_evaluated = max((entry["training_round"] for entry in fresh), default=last_evaluated)
+                lines = [round_line(current, entry) for entry in fresh]
+                line = f"{_state(current)}; training round {current['training_round']} of {current['rounds']}"
+            for text in lines:
+                console.print(text, markup=False, highlight=False, soft_wrap=bool(boosting))
             if not console.is_terminal and line != last_line:
                 # In a pipe, `Live` prints only its last table.
                 typer.echo(line, err=True)
@@ -428,17 +446,20 @@ def _progress(job: Job, status: Status) -> Table:
         caption=escape("\n".join(progress_lines(status))) if worked_on else None,
         caption_justify="left",
     )
-    for column in ("height", "round", "phase", "loss", "cohort", "waiting for"):
+    if boosting := job.get("boosting"):
+        cells = progress_cells(job, boosting)
+    else:
+        loss = status["loss"] if worked_on else None
+        cells = {
+            "round": round_count(job, " of "),
+            "phase": job["phase"] or "",
+            "loss": "" if loss is None else f"{loss:.4f}",
+            "cohort": " ".join(job["cohort"]),
+        }
+    cells = {"height": str(status["height"]), **cells, "waiting for": " ".join(job["awaited"])}
+    for column in cells:
         table.add_column(column)
-    loss = status["loss"] if worked_on else None
-    table.add_row(
-        str(status["height"]),
-        f"{job['training_round']} of {job['rounds']}",
-        job["phase"] or "",
-        "" if loss is None else f"{loss:.4f}",
-        " ".join(job["cohort"]),
-        " ".join(job["awaited"]),
-    )
+    table.add_row(*cells.values())
     return table
 
 

@@ -27,4 +27,6 @@ def logs(
     elif lines:
         typer.echo("\n".join(lines))
     else:
-        print_note("The job's program has printed nothing on this member.")
+        is_trees = call_member(context.obj, lambda member: member.jobs.get(job)).get("boosting") is not None
+        no_program = f"A tree job has no program that prints. For its progress, run: lepton job watch {job[:16]}"
+        print_note(no_program if is_trees else "The job's program has printed nothing on this member.")

@@ -45,10 +45,12 @@ class Notices:
         self._wait = wait
         if job["awaited"] and not (job["queued_behind"] or is_failing(job)) and self._polls >= WAITING_POLLS:
             offline = {peer["org"] for peer in status["peers"] if not peer["connected"]}
-            message = f"Training round {job['training_round']} is waiting for: {', '.join(job['awaited'])}."
+            message = f"{_round(job)} is waiting for: {', '.join(job['awaited'])}."
             if disconnected := [org for org in job["awaited"] if org in offline]:
                 message += f" Not connected: {', '.join(disconnected)}."
-            messages.append(message)
+            # Each of a tree job's hundreds of sums may take a while, so only an outage is worth a message.
+            if disconnected or not job.get("boosting"):
+                messages.append(message)
             if job["upgrade_helps"]:
                 messages.append(UPGRADE_ADVICE)
         shown, self._shown = self._shown, set(messages)
@@ -97,7 +99,7 @@ def paused(job: Job) -> str:
     absent = [org for org in job["missing"] if org not in job.get("failing", ())]
     missing = f" Missing: {', '.join(absent)}." if absent else ""
     return (
-        f"Training round {job['training_round']} is paused: it needs {counted(job['shortfall'], 'more participant')}."
+        f"{_round(job)} is paused: it needs {counted(job['shortfall'], 'more participant')}."
         f"{missing} It resumes when enough are back. To end the job instead, {job['proposer']} can run: "
         f"lepton job stop {job['id'][:16]}"
     )
@@ -120,6 +122,10 @@ def unused_rows(job: Job) -> str:
     spans = [str(first) if first == last else f"{first}-{last}" for first, last in _spans(job["unused_rounds"])]
     plural = "s" if len(job["unused_rounds"]) > 1 else ""
     return f"Your rows were not used in training round{plural} {', '.join(spans)}."
+
+
+def _round(job: Job) -> str:
+    return "Training" if job.get("boosting") else f"Training round {job['training_round']}"
 
 
 def _spans(numbers: Sequence[int]) -> list[tuple[int, int]]:

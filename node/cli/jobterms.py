@@ -3,8 +3,10 @@
 import json
 from typing import Any
 
-from node.api.shapes import Aggregation, Job
+from node.api.shapes import Aggregation, Boosting, Job
 from node.app.common.units import counted
+from node.app.jobs.progress import reason_of, round_count
+from node.cli.boosting import activity
 from node.cli.common import print_table
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
@@ -22,12 +24,12 @@ def print_job(job: Job, error: str = "") -> None:
 
 
 def _terms(job: Job, error: str) -> list[tuple[str, object]]:
-    phase = f", {job['phase']}" if job["state"] == "training" else ""
-    return [
+    phase, reason = f", {job['phase']}" if job["state"] == "training" else "", reason_of(job)
+    terms: list[tuple[str, object]] = [
         ("id", job["id"]),
         ("purpose", job["purpose"]),
         ("proposed by", job["proposer"]),
-        ("state", f"{job['state']}: {job['reason']}" if job["reason"] else job_state(job)),
+        ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
         ("early start", start_advice(job)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
@@ -47,6 +49,26 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("model file", job["model_path"]),
         *(("note", note) for note in (*job["notes"], unused_rows(job))),
     ]
+    replaced = _tree_terms(job, boosting) if (boosting := job.get("boosting")) else {}
+    return [replaced.get(name, (name, value)) for name, value in terms]
+
+
+def _tree_terms(job: Job, boosting: Boosting) -> dict[str, tuple[str, object]]:
+    """The rows that differ for a tree job, by the name of the row that they replace."""
+    patience, best = boosting["patience"], boosting["best_round"]
+    count = ", ".join(filter(None, (round_count(job, " of "), activity(job, boosting))))
+    model = ("final model", job["model"] and f"{counted(best or 0, 'boosting round')} of this job")
+    return {
+        "training round": ("boosting round", count),
+        "aggregation": ("aggregation", "exact sums of histograms, over all participants"),
+        "early stopping": (
+            "early stopping",
+            patience and f"after {counted(patience, 'boosting round')} without a lower validation loss",
+        ),
+        "timeout": ("timeout", "none: the job waits for a missing participant"),
+        "weight cap": ("weight cap", None),
+        "final model": model if job["model"] and best is not None else ("best round", best),
+    }
 
 
 def _aggregation(aggregation: Aggregation) -> str:
@@ -59,7 +81,9 @@ def _aggregation(aggregation: Aggregation) -> str:
 
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:
-    weight = f"{job['weights'][org] / sum(job['weights'].values()):.0%}" if org in job["weights"] else ""
+    # The sums of a tree job count every row alike.
+    weights = job["rows"] if job.get("boosting") and job["weights"] else job["weights"]
+    weight = f"{weights[org] / sum(weights.values()):.0%}" if org in weights else ""
     data = ", ".join(f"{used['data']} version {used['version']}" for used in job["used"].get(org, ()))
     return org, _status(job, org), job["rows"].get(org), weight, data
 

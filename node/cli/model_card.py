@@ -37,6 +37,9 @@ def card(
     The card shows the job's terms, protections and metrics, and each member's row count, contribution and incidents.
     It embeds Merkle proofs of these ledger records, which `lepton verify` checks against the genesis file.
 
+    For trees, it shows the pooled losses and feature importances instead of metrics and contributions. They are checked
+    against the model file.
+
     Results on your own rows are included only on request, and are marked as not verifiable.
 
     Example: lepton model card 3f9a --out card.html
@@ -84,7 +87,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
         ("participants", ", ".join(verified.participants)),
         ("model", verified.model),
         ("confirmed by", ", ".join(verified.confirmed_by)),
-        ("round", str(verified.model_round)),
+        ("sums" if verified.is_trees else "round", str(verified.model_round)),
         ("block", f"{verified.height}, signed by {', '.join(verified.signed_by)}"),
     ]
     print_table("", ["", ""], [(label, sanitize(value, keep_newlines=False)) for label, value in rows])
@@ -93,5 +96,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
     if verified.state == "failed":
         print_text("The job FAILED before it was complete; the card gives the reason.")
     print_text("Row counts, data fingerprints and metrics are the members' own statements, as recorded on the ledger.")
+    if verified.has_unverified_trees:
+        print_text("NOT verified: the losses and feature importances, which need the model file.")
     if verified.has_unverified_results:
         print_text("NOT verified: the section with one member's own results, which are not on the ledger.")

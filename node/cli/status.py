@@ -9,6 +9,7 @@ from node.api.shapes import Status
 from node.app.admin.doctor import daemon_info
 from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
+from node.app.jobs.progress import pooled_losses
 from node.cli.common import (
     Json,
     call_member,
@@ -79,9 +80,11 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows.append(("pending", counted(status["pending"], "transaction")))
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
-        rows.append(
-            ("job", f"{status['job'][:16]}, training round {status['training_round']}, {status['phase']}{loss}")
-        )
+        doing = f"training round {status['training_round']}, {status['phase']}{loss}"
+        if status["job"] == status["worked_on"] and (boosting := status.get("boosting")):
+            count = f"boosting round {boosting['rounds'] or 0} of {boosting['rounds_max']}"
+            doing = ", ".join(filter(None, (count, boosting["stage"], pooled_losses(boosting))))
+        rows.append(("job", f"{status['job'][:16]}, {doing}"))
         if working := progress_lines(status):
             rows.append(("progress", "\n".join(working)))
     # A daemon of an older release doesn't report it.

@@ -39,6 +39,30 @@ class Cluster(TypedDict):
     """The most that one item can use: the size of the smallest worker."""
 
 
+class Boosting(TypedDict):
+    """A tree job's progress in boosting rounds, without those of a model that it continues.
+
+    Only participants know it. For other members, and before the first sum, `stage` and the fields after it are empty.
+    """
+
+    rounds_max: int
+    patience: int | None
+    """The job ends after this many consecutive rounds without a lower validation loss."""
+    loss: str
+    """rmse or log_loss."""
+    stage: str | None
+    rounds: int | None
+    """The number of finished rounds."""
+    best_round: int | None
+    """The round with the lowest validation loss. Once the job is done, the last round that its model keeps."""
+    stopped_early: bool
+    training_loss: float | None
+    """On all members' rows: that of the result, or else the latest."""
+    validation_loss: float | None
+    here: dict[str, Any] | None
+    """While the job runs, this member's latest validation metrics, with their `round`. They are not shared."""
+
+
 class CapabilityStatus(TypedDict):
     """The status fields that the daemon's capabilities report, such as training and tasks."""
 
@@ -57,6 +81,8 @@ class CapabilityStatus(TypedDict):
     """Whether the last attempt to train in `job` failed at every participant."""
     notes: list[str]
     worked_on: str | None
+    boosting: Boosting | None
+    """The progress of `worked_on`, if it trains trees."""
     machines: dict[str, int]
     """The local capacity available to tasks and leases."""
     compute_error: str | None
@@ -197,6 +223,9 @@ class JobSummary(JobOptions):
     reason: str
     proposer: str
     rounds: int
+    """The limit of `training_round`. In a tree job, both count sums: see `boosting`."""
+    boosting: Boosting | None
+    """None unless the job trains trees."""
     minimum: int
     queued_behind: list[JobAhead]
     """For a job that is preparing, the earlier jobs that its participants must finish first."""

@@ -53,12 +53,13 @@ class Chart:
     series: Sequence[Series]
     best_round: int | None = None
     """The round to mark with a vertical line."""
+    is_boosting: bool = False
 
     def as_json(self, translate: Translations) -> dict[str, Any]:
         """The chart's description for `charts.js`."""
         rounds = sorted({number for series in self.series for number in series.curve})
         return {
-            "x": translate("Training round"),
+            "x": translate("Boosting round") if self.is_boosting else translate("Training round"),
             "y": self.axis,
             "best": self.best_round if self.best_round in rounds else None,
             "bestLabel": translate("Best: round {number}", number=self.best_round),
@@ -83,6 +84,8 @@ def title_of(name: str, translate: Translations) -> str:
 
 def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translations) -> Chart | None:
     """The metric that selects the best round: the published values, and this member's exact ones."""
+    if boosting := job.get("boosting"):
+        return _pooled_chart(boosting["loss"], metrics, translate)
     name = JobSpec.from_json(job["recipe"]).selection.name
     members = [
         Series(member, f"c{at % COLOURS}", "thin", metrics.published.get(member, {}))
@@ -100,8 +103,28 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
     return Chart(heading, caption, title, series, metrics.best_round) if series else None
 
 
+def _pooled_chart(loss: str, metrics: Metrics, translate: Translations) -> Chart | None:
+    training, validation = metrics.pooled.get("training", {}), metrics.pooled.get("validation", {})
+    series = [
+        Series(translate("Training loss"), "quiet", "dashed" if validation else "bold", training),
+        Series(translate("Held-out loss"), "ink", "bold", validation, metrics.best_round),
+    ]
+    title = loss_title(loss, translate)
+    heading = translate("{measure}, all members", measure=title)
+    caption = f"{translate('Lower is better.')} {translate('Known to all participants.')}"
+    shown = [one for one in series if one.curve]
+    return Chart(heading, caption, title, shown, metrics.best_round, is_boosting=True) if shown else None
+
+
+def loss_title(loss: str, translate: Translations) -> str:
+    """The title of a tree job's loss."""
+    return "RMSE" if loss == "rmse" else title_of(loss, translate)
+
+
 def local_names(job: Job, metrics: Metrics) -> list[str]:
     """The metrics that `local_chart` can show, starting with the loss."""
+    if job.get("boosting"):
+        return list(metrics.local)
     names = [name for name in metrics.local if name not in (JobSpec.from_json(job["recipe"]).selection.name, LOSS)]
     return [LOSS, *names] if metrics.training_loss or LOSS in metrics.local else names
 
@@ -122,6 +145,7 @@ def local_chart(job: Job, metrics: Metrics, name: str, org: str, translate: Tran
         title,
         [one for one in series if one.curve],
         metrics.best_round,
+        is_boosting=bool(job.get("boosting")),
     )
 
 
@@ -132,6 +156,8 @@ def comparable(job: Job, metrics: Metrics) -> dict[str, Curve]:
         **{f"local:{name}": curve for name, curve in metrics.local.items()},
         TRAINING_LOSS: metrics.training_loss,
     }
+    if boosting := job.get("boosting"):
+        curves[f"pooled:{boosting['loss']}"] = metrics.pooled.get("validation", {})
     return {key: curve for key, curve in curves.items() if curve}
 
 
@@ -149,6 +175,8 @@ def comparison_title(key: str, translate: Translations) -> str:
     source, _, name = key.partition(":")
     if key == TRAINING_LOSS:
         return translate("Training loss")
+    if source == "pooled":
+        return translate("{measure} on held-out data", measure=loss_title(name, translate))
     text = "{measure}, this member" if source == "local" else "{measure}, all members"
     return translate(text, measure=title_of(name, translate))
 
@@ -165,7 +193,9 @@ def comparison_chart(jobs: Sequence[tuple[Job, Metrics]], key: str, translate: T
     caption = directions.pop() if len(directions) == 1 else ""
     if any(one.best_round in one.curve for one in series):
         caption += translate("A circle marks a job's best round.")
-    return Chart(comparison_title(key, translate), caption, title_of(name, translate), series)
+    axis = loss_title(name, translate) if key.startswith("pooled:") else title_of(name, translate)
+    is_boosting = all(job.get("boosting") for _, job, _ in having)
+    return Chart(comparison_title(key, translate), caption, axis, series, is_boosting=is_boosting)
 
 
 def _direction(name: str, job: Job, translate: Translations) -> str:

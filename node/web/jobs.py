@@ -20,6 +20,7 @@ from node.programs.bundle import files_in, require_reviewable
 from node.web import charts, recipes
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.i18n import Translations, language_of
+from node.web.importances import read_importances
 from node.web.pages import PageData
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
 from node.web.sessions import is_read_only
@@ -47,6 +48,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     org, translate = status["org"], Translations(language_of(request))
     is_worked_on, is_operator = status["worked_on"] == job["id"], not is_read_only(request)
     spec = JobSpec.from_json(job["recipe"])
+    ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
     shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
     return PageData(
@@ -55,6 +57,9 @@ async def job_detail(member: Member, request: Request) -> PageData:
         {
             "job": job,
             "org": org,
+            "ahead": ahead,
+            "loss_title": charts.loss_title(job["boosting"]["loss"], translate) if job["boosting"] else "",
+            "importances": await read_importances(job),
             "timing": timings[job["id"]],
             "approval": await _approval(member, folder, job, org) if is_operator else None,
             "recipe": recipes.summarize(spec, translate),
@@ -131,7 +136,14 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
     """Why metrics are missing from the charts and tables."""
     spec = JobSpec.from_json(job["recipe"])
     selection = spec.selection
-    if not spec.holds_out:
+    if job.get("boosting"):
+        if org not in job["participants"]:
+            yield translate("Only participants see a tree job's progress, losses and model.")
+        elif not spec.holds_out:
+            yield translate("This job has no held-out data, so its models are not evaluated.")
+        elif job["state"] in ("preparing", "training") and not any(metrics.pooled.values()):
+            yield translate("The curves begin when the first trees are finished.")
+    elif not spec.holds_out:
         yield translate("This job has no held-out data, so its models are not evaluated.")
     elif spec.claims_privacy:
         yield translate("Members of a private job publish no metrics, so its result is the last round's model.")
@@ -149,7 +161,7 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         )
     if org not in job["participants"]:
         yield translate("This member does not take part, so it has no metrics of its own.")
-    elif metrics.local and selection.name not in metrics.local:
+    elif metrics.local and selection.name not in metrics.local and not job.get("boosting"):
         yield translate("The job's metric is undefined on this member's held-out rows, which may have only one class.")
     if metrics.stride > 1:
         yield translate("The charts show one round in {count}.", count=metrics.stride)

@@ -25,6 +25,7 @@ from node.api.audit_wording import display_text
 from node.api.study_text import query_text
 from node.app.common.timestamps import iso
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
@@ -89,6 +90,8 @@ class Pages:
             utc=_utc,
             audit_wording=display_text,
             metric=format_metric,
+            loss=format_loss,
+            rounds=rounds_of,
             query_text=query_text,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )

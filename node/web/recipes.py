@@ -10,8 +10,9 @@ from node.learning.program.catalog import TRAINING_PROGRAMS
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import INITIAL_ARRAYS, Latest, Logistic, Perceptron, Program, Recipe, Training
+from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
-from node.web.charts import title_of
+from node.web.charts import loss_title, title_of
 from node.web.i18n import Translations
 
 OPTIMIZERS = {"sgd": "SGD", "adam": "AdamW"}
@@ -39,10 +40,13 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
     rows = [
         *(_program_rows(recipe.model, translate) if isinstance(recipe.model, Program) else ()),
         *_data_rows(recipe, translate),
+        *(_tree_rows(recipe.model, translate) if isinstance(recipe.model, Trees) else ()),
         *(() if "training" in spec.placeholders else _training_rows(recipe.training, translate)),
         (translate("Validation"), _validation(recipe, translate)),
     ]
-    if recipe.held_out:
+    if recipe.held_out and recipe.is_trees:
+        rows.append((translate("Metric"), f"{loss_title(spec.tree_loss, translate)} · {translate('Lower is better.')}"))
+    elif recipe.held_out:
         direction = translate("Higher is better.") if spec.selection.maximize else translate("Lower is better.")
         rows.append((translate("Metric"), f"{title_of(spec.selection.name, translate)} · {direction}"))
     if recipe.start is not None and recipe.start.rounds:
@@ -67,6 +71,8 @@ def _model(recipe: Recipe, translate: Translations) -> str:
             return translate("Logistic regression") if recipe.is_classification else translate("Linear model")
         case Perceptron():
             return translate("MLP with hidden layers of {widths} units", widths=", ".join(map(str, model.hidden)))
+        case Trees():
+            return translate("Gradient-boosted trees")
         case Program():
             if (name := TRAINING_PROGRAMS.name_of(model.digest)) is not None:
                 return translate("Built-in program {name}", name=name)
@@ -115,6 +121,18 @@ def _training_rows(training: Training, translate: Translations) -> Iterator[Row]
     # By their names in the job file, so that a new setting needs no entry here.
     optional = {name: field.default for name, field in Training.model_fields.items() if not field.is_required()}
     if changed := {name: value for name, default in optional.items() if (value := getattr(training, name)) != default}:
+        yield translate("Other training settings"), _settings(changed)
+
+
+def _tree_rows(trees: Trees, translate: Translations) -> Iterator[Row]:
+    yield translate("Boosting rounds"), translate("at most {count}", count=trees.n_estimators)
+    if (patience := trees.early_stopping_rounds) is not None:
+        text = translate("After {count} boosting rounds without a lower validation loss", count=patience)
+        yield translate("Early stopping"), text
+    yield translate("Tree depth"), str(trees.max_depth)
+    yield translate("Learning rate"), f"{trees.learning_rate:g}"
+    shown = {"kind", "n_estimators", "early_stopping_rounds", "max_depth", "learning_rate"}
+    if changed := trees.model_dump(exclude=shown, exclude_defaults=True):
         yield translate("Other training settings"), _settings(changed)
 
 

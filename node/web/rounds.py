@@ -9,7 +9,7 @@ import time
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from statistics import median
@@ -18,6 +18,7 @@ from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.types import Digest, Height
 from node.edge.storage import SqliteReader
+from node.engine.training.boosting_log import DONE, BoostingLog
 from node.engine.training.files import read_losses, read_metrics
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
@@ -64,6 +65,8 @@ class Metrics:
     local: Mapping[str, Curve]
     """This member's metrics on its held-out rows, by name."""
     training_loss: Curve
+    pooled: Mapping[str, Curve] = field(default_factory=dict)
+    """A tree job's loss on all members' `training` and `validation` rows. Its rounds are boosting rounds."""
 
 
 async def read_timings(folder: Path, jobs: Sequence[str]) -> dict[str, Timing]:
@@ -107,6 +110,8 @@ def _job(reader: SqliteReader, id_: str) -> training.JobView:
 def _metrics(folder: Folder, id_: str) -> Metrics:
     with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
         job, entries = _job(reader, id_), view(reader, training.TRAINING.name)
+        if job.exact:
+            return _boosting_metrics(folder, job)
         best = None if job.best is None else job.best.training_round
         numbers, stride = plotted_rounds(min(job.training_round, job.terms.rounds), best)
         records = {number: training.metrics_of(entries, job.id, number) for number in numbers}
@@ -120,12 +125,7 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
             published[org][number] = value
         if total := sum(rows[org] for org in values):
             mean[number] = sum(value * rows[org] for org, value in values.items()) / total
-    try:
-        evaluations = read_metrics(folder.models, job.id)
-    except (TypeError, ValueError):
-        # The daemon logs a corrupt file.
-        evaluations = {}
-    losses = read_losses(folder.models, job.id)
+    evaluations, losses = _evaluations(folder, job), read_losses(folder.models, job.id)
     return Metrics(
         stride,
         best,
@@ -134,6 +134,28 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
         _by_name({number: evaluations[number] for number in numbers if number in evaluations}),
         {number: losses[number] for number in numbers if math.isfinite(losses.get(number, math.nan))},
     )
+
+
+def _boosting_metrics(folder: Folder, job: training.JobView) -> Metrics:
+    log = BoostingLog(folder.models, job.id)
+    # The daemon has stored the result when it described the job.
+    if (progress := log.result(None) or log.progress()) is None:
+        return Metrics(1, None, {}, {}, {}, {})
+    numbers, stride = plotted_rounds(progress.rounds, progress.best_round)
+    evaluations = {number: evaluation for number, evaluation in log.evaluations().items() if number > 0}
+    if progress.stage == DONE and (final := _evaluations(folder, job).get(job.training_round)) and progress.best_round:
+        evaluations[progress.best_round] = final
+    losses = {"training": progress.training_loss, "validation": progress.validation_loss}
+    pooled = {rows: {at: curve[at] for at in numbers if at < len(curve)} for rows, curve in losses.items()}
+    return Metrics(stride, progress.best_round, {}, {}, _by_name(evaluations), {}, pooled)
+
+
+def _evaluations(folder: Folder, job: training.JobView) -> dict[int, Evaluation]:
+    try:
+        return read_metrics(folder.models, job.id)
+    except (TypeError, ValueError):
+        # The daemon logs a corrupt file.
+        return {}
 
 
 def _by_name(evaluations: Mapping[int, Evaluation]) -> dict[str, dict[int, float]]:
@@ -151,7 +173,8 @@ def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
         return Timing(proposed_ms, None, None, {}, None, None)
     entries, last = view(reader, training.TRAINING.name), job.current.training_round
     ended_ms = None if job.active else _end_of(reader, job.id, job.current.opened_ms)
-    recent = range(max(0, last - TIMED_ROUNDS), last)
+    # A tree job's page shows the time of its sums only as the time that remains.
+    recent = range(max(0, last - TIMED_ROUNDS * (job.active or not job.exact)), last)
     # A round ends when the next one opens.
     following = {
         number: training.training_round(entries, job.id, number + 1)

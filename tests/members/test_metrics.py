@@ -55,7 +55,7 @@ async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
 
 def test_the_loss_of_a_private_job_is_not_exported():
     def exported(privacy_cost):
-        job = {"training_round": 2, "figures": [], "privacy_cost": privacy_cost}
+        job = {"training_round": 2, "figures": [], "boosting": None, "privacy_cost": privacy_cost}
         return {metric.name: metric.samples[0].value for metric in _quality({"loss": 0.25}, job)}
 
     assert exported(None)["lepton_training_loss"] == 0.25

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.app.formats.modelcard import OwnResults, write_card
 from node.base.types import CertifiedHeader, Digest
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import write_model
+from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
 from node.learning.spec.statistics import Scaling
 from node.ledger.contracts import access, agreements, privacy, sharing
@@ -67,8 +67,8 @@ class Story:
         last = self.society.certified[-1]
         return CertifiedHeader(last.block.header, last.certificate) if height == self.height() else None
 
-    def card(self, own=None):
-        return write_card(self.genesis, self.society.state, self, self.id, own, verify_hash)
+    def card(self, own=None, model=None):
+        return write_card(self.genesis, self.society.state, self, self.id, own, verify_hash, model)
 
     @property
     def job(self):
@@ -79,8 +79,13 @@ class Story:
         assert receipt.accepted, receipt.reason
         return receipt.transaction
 
-    def start(self, recipe=RECIPE, *, aggregation=None, cost=None, used=None, patience=None, without=(), **changes):
-        """Propose and approve the job, and close round 0. It starts early if `without` names participants."""
+    def start(
+        self, recipe=RECIPE, *, aggregation=None, cost=None, used=None, patience=None, without=(), exact=None, **changes
+    ):
+        """Propose and approve the job, and close round 0. It starts early if `without` names participants.
+
+        With `exact`, it is an exact job with that preprocessing.
+        """
         encoded = recipe if isinstance(recipe, bytes) else json.dumps(recipe).encode()
         terms = replace(t.JobTerms("30-day readmission", PURPOSE, self.orgs, 3, 3, encoded), **changes)
         proposal = t.AggregationTerms(t.LeafTerms(terms, 256, patience), aggregation or t.Aggregation(), cost)
@@ -89,6 +94,7 @@ class Story:
         if view(self.society.state, t.CONTRACT).protocol >= t.PROPOSE_JOB_SINCE:
             start_with = len(self.orgs) if without else None
             options = t.JobOptions(proposal.aggregation, patience=patience, privacy_cost=cost, start_with=start_with)
+            options = replace(options, exact=exact is not None)
             self.id = self.call(self.orgs[0], "propose-job", t.ProposeJob(terms, t.named_terms(options)))
         elif without:
             self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))
@@ -107,7 +113,7 @@ class Story:
         preprocessing, file = model_file(0)
         for org in self.orgs:
             if not self.job.training_round:
-                self.call(org, "prepared", t.Prepared(self.id, 0, sha256(preprocessing), sha256(file), 3))
+                self.call(org, "prepared", t.Prepared(self.id, 0, sha256(exact or preprocessing), sha256(file), 3))
         return self
 
     def commit(self, steps=None, *, late=None, clipped=0):
@@ -125,7 +131,7 @@ class Story:
             if late not in self.job.current.dropped:
                 self.call(org, "late", t.Late(self.id, job.training_round, t.Phase.COMMITTING, 0, late))
 
-    def train(self, steps=None, *, false_sum=None, two_models=None, file=None, **commit):
+    def train(self, steps=None, *, false_sum=None, two_models=None, file=None, finish=False, **commit):
         """Run a round. `steps` is the metric of the model that it starts from."""
         number = self.job.training_round
         self.commit(steps, **commit)
@@ -139,7 +145,8 @@ class Story:
             self.call(two_models, "have", t.Have(self.id, number, sha256(claimed)))
         for org in record.cohort:
             if org != two_models and self.job.active and self.job.training_round == number:
-                self.call(org, "have", t.Have(self.id, number, sha256(file or model_file(number)[1])))
+                have = (self.id, number, sha256(file or model_file(number)[1]))
+                self.call(org, *(("finish", t.Finish(*have, t.Ending.FINAL)) if finish else ("have", t.Have(*have))))
 
     def register(self, org):
         self.call(org, "register", sharing.Register("patients", sha256(org.encode())), sharing.NAME)
@@ -169,6 +176,16 @@ def eventful_job():
     story.train(41, false_sum="west")
     story.commit(39)
     story.call("east", "unauthorize", sharing.Unauthorize(owned.data, "south"), sharing.NAME)
+    return story
+
+
+def tree_job(file, sums=2, orgs=ORGS, *, finish=True):
+    """An exact job with the recipe of this model file, which is the result of its last sum."""
+    preprocessing = open_model(file)[0]
+    recipe, aggregation = JobSpec.within(preprocessing).encoded, t.exact_options(len(orgs)).aggregation
+    story = Story(orgs).start(recipe, aggregation=aggregation, exact=preprocessing, rounds=500, minimum=len(orgs))
+    for number in range(1, sums + 1):
+        story.train(file=file if number == sums else b"a state", finish=finish and number == sums)
     return story
 
 

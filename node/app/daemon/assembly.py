@@ -425,9 +425,7 @@ class MemberNode:
             self.training,
             self.studies.agent,
             job_files,
-            Tracker(
-                self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results.metrics
-            ),
+            Tracker(self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results),
             self.tasks,
             self.monitor,
         ]

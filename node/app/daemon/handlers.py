@@ -12,6 +12,7 @@ from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
 from node.app.daemon.queries import QUERIES, read
+from node.app.daemon.queries.boosting import read_boosting
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.status import StatusReader
@@ -105,7 +106,11 @@ class Backend:
 
     def status(self) -> shapes.Status:
         """What `lepton status --json` prints."""
-        return self._status.read()
+        status = self._status.read()
+        if status["worked_on"] is not None:
+            job = read_job(view(self._store.state, "training"), Digest(bytes.fromhex(status["worked_on"])))
+            status["boosting"] = None if job is None else read_boosting(job, self._training.results)
+        return status
 
     def jobs(self, job_id: bytes | None) -> list[shapes.JobSummary]:
         """List recent jobs, or return one job as a full `Job` with its training config, metrics and data notes.
@@ -333,6 +338,7 @@ class Backend:
             "reason": job.reason,
             "proposer": job.proposer,
             "rounds": job.terms.rounds,
+            "boosting": read_boosting(job, self._training.results),
             "minimum": job.terms.minimum,
             "queued_behind": queue.ahead_of(job),
             "deadline_ms": job.terms.progress_deadline_ms,

@@ -5,6 +5,7 @@ describes the metrics.
 """
 
 import asyncio
+import math
 import shutil
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -28,6 +29,7 @@ from node.ledger.contracts.training import JobEvent
 from node.operator import shapes
 
 READ_TIMEOUT_S = 10.0
+ROWS = ("training", "validation")
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
 """Pairs of label values and a metric value."""
@@ -161,6 +163,12 @@ def _quality(status: shapes.Status, job: shapes.Job | None) -> Iterator[Metric]:
     )
     yield _gauge("training_loss", "This member's training loss in its last round", loss)
     yield _gauge("model_score", "Mean validation metric of the job's newest evaluated model", latest_score(job))
+    boosting = None if job is None else job["boosting"]
+    losses = (boosting["training_loss"], boosting["validation_loss"]) if boosting else (None, None)
+    samples = [((rows,), math.nan if loss is None else loss) for rows, loss in zip(ROWS, losses, strict=True)]
+    rounds = (boosting["rounds"] or 0) if boosting else 0
+    yield _gauge("boosting_round", "Finished boosting rounds of the job that this member last trained", rounds)
+    yield _gauge("boosting_loss", "That job's loss on all members' rows, if it trains trees", samples, "rows")
 
 
 def _work(status: shapes.Status, state: StateReader) -> Iterator[Metric]:

@@ -9,6 +9,7 @@ import html
 import io
 import re
 import zlib
+from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import zip_longest
 from pathlib import Path
@@ -50,8 +51,13 @@ class PageKind:
         # Mail, editors and version control may add a byte order mark, CRLF line ends or final whitespace. None shows.
         return content.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n").rstrip(b" \t\n") + b"\n"
 
-    def unpack(self, path: Path, content: bytes, embedded: type[T]) -> tuple[int, str, T]:
-        """The format, the proof element's text, and the data in it, which is not verified yet."""
+    def unpack(
+        self, path: Path, content: bytes, embedded: type[T], by_format: Mapping[int, type[T]] | None = None
+    ) -> tuple[int, str, T]:
+        """The format, the proof element's text, and the data in it, which is not verified yet.
+
+        The data has the type `embedded`, unless `by_format` has another for the format.
+        """
         pattern = f'<template id="{self.element_id}" data-format="([0-9]{{1,6}})">([A-Za-z0-9+/=\n]*+)</template>'
         match = re.search(pattern.encode(), content)
         if match is None:
@@ -67,7 +73,7 @@ class PageKind:
             encoded = inflater.decompress(compressed, PROOF_BYTES_MAX)
             if not inflater.eof or inflater.unused_data:
                 raise ValueError(f"it is truncated, has extra data, or exceeds {PROOF_BYTES_MAX >> 20} MiB")
-            return version, match[2].decode(), decode(embedded, encoded)
+            return version, match[2].decode(), decode((by_format or {}).get(version, embedded), encoded)
         except (ValueError, zlib.error) as error:
             raise self.error(f"the proof in {path} is damaged: {error}") from error
 

@@ -14,11 +14,18 @@ from typing import Final
 
 from pydantic import TypeAdapter
 
+from node.base.atomic_files import atomic_write
 from node.base.types import Digest
 from node.edge.storage.files import PRIVATE_MODE, make_private_folder
 from node.engine.training.files import job_folder
+from node.learning.spec.forest import Forest
+from node.learning.spec.modelfile import open_forest
 from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 
+DONE: Final = "done"
+"""The stage of a job that has its model."""
+_RESULT_FILE: Final = "boosting-result.json"
 _PROGRESS_FILE: Final = "boosting.json"
 _METRICS_FILE: Final = "boosting-metrics.jsonl"
 _TAIL_BYTES: Final = 4096
@@ -37,6 +44,13 @@ class BoostingProgress:
     """The pooled loss after 0, 1, 2, ... boosting rounds."""
     validation_loss: tuple[float, ...]
 
+    @staticmethod
+    def of(forest: Forest) -> "BoostingProgress":
+        """The final progress of the job that made this model."""
+        kept = forest.rounds - forest.inherited
+        rounds = max(kept, len(forest.training_loss) - 1)
+        return BoostingProgress(DONE, rounds, kept, forest.training_loss, forest.validation_loss)
+
 
 _PROGRESS: Final = TypeAdapter(BoostingProgress)
 _METRICS: Final = TypeAdapter(tuple[int, Evaluation])
@@ -51,20 +65,23 @@ class BoostingLog:
     def write(self, progress: BoostingProgress, evaluation: Evaluation | None) -> None:
         """Store the progress, and this member's metrics after `progress.rounds`. Raises `OSError`."""
         make_private_folder(self.folder)
-        opener, draft = partial(os.open, mode=PRIVATE_MODE), self.folder / f"{_PROGRESS_FILE}.new"
         if evaluation is not None:
-            with open(self.folder / _METRICS_FILE, "a", opener=opener) as file:
+            with open(self.folder / _METRICS_FILE, "a", opener=partial(os.open, mode=PRIVATE_MODE)) as file:
                 # The newline comes first, to end a line that a crash has cut off.
                 file.write(f"\n{json.dumps([progress.rounds, asdict(evaluation)])}")
-        with open(draft, "wb", opener=opener) as file:
-            file.write(_PROGRESS.dump_json(progress))
-        draft.replace(self.folder / _PROGRESS_FILE)
+        self._write(_PROGRESS_FILE, progress)
 
     def progress(self) -> BoostingProgress | None:
-        """The latest progress; None if there is none."""
-        with suppress(OSError, ValueError):
-            return _PROGRESS.validate_json((self.folder / _PROGRESS_FILE).read_bytes())
-        return None
+        """The latest progress before the job's end; None if there is none."""
+        return self._read(_PROGRESS_FILE)
+
+    def result(self, model: Path | None) -> BoostingProgress | None:
+        """The final progress. It is read from the job's `model` file once, and outlives that file."""
+        if (progress := self._read(_RESULT_FILE)) is None and model is not None:
+            with suppress(OSError, LearnerError):
+                progress = BoostingProgress.of(read_forest(model))
+                self._write(_RESULT_FILE, progress)
+        return progress
 
     def evaluations(self, *, latest: bool = False) -> dict[int, Evaluation]:
         """This member's validation metrics by boosting round. With `latest`, reads only the last few."""
@@ -77,3 +94,19 @@ class BoostingLog:
                     number, evaluation = _METRICS.validate_json(line)
                     evaluations[number] = evaluation
         return evaluations
+
+    def _write(self, name: str, progress: BoostingProgress) -> None:
+        with atomic_write(self.folder / name) as file:
+            file.write(_PROGRESS.dump_json(progress))
+
+    def _read(self, name: str) -> BoostingProgress | None:
+        with suppress(OSError, ValueError):
+            return _PROGRESS.validate_json((self.folder / name).read_bytes())
+        return None
+
+
+def read_forest(model: Path) -> Forest:
+    """The trees in a model file. Raises `OSError`, `LearnerError`."""
+    if (forest := open_forest(model.read_bytes())[1]) is None:
+        raise LearnerError(f"{model} has no trees.")
+    return forest

@@ -226,7 +226,7 @@ class TrainingFiles:
 
     def path(self, job: Digest, training_round: int) -> Path:
         """The path of a training round's model."""
-        return self._folder(job) / f"round-{training_round}.safetensors"
+        return model_path(self._models, job, training_round)
 
     def forget(
         self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
@@ -308,6 +308,11 @@ class TrainingFiles:
 def job_folder(models: Path, job: Digest) -> Path:
     """The folder under `models` with a job's models and metrics."""
     return models / _short(job)
+
+
+def model_path(models: Path, job: Digest, training_round: int) -> Path:
+    """The path under `models` of a training round's model."""
+    return job_folder(models, job) / f"round-{training_round}.safetensors"
 
 
 def read_metrics(models: Path, job: Digest) -> dict[int, Evaluation]:

@@ -76,6 +76,7 @@ class Report:
             "trouble": error,
             "failing_jobs": failing,
             "notes": [*self.notes, *self.warnings, *notes],
+            "boosting": None,
             "worked_on": None if self.worked_on is None else self.worked_on.hex(),
         }
         if current is not None and current.current is not None:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from node.base.types import Digest
+from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.engine.training.retention import ModelRetention
 from node.engine.training.short_ids import owns_files
 from node.engine.training.step import Services
@@ -30,6 +31,17 @@ class Results:
     def metrics(self, job_id: Digest) -> Mapping[int, Evaluation]:
         """The metrics of a job's models on this member's held-out rows, by round."""
         return self._store.metrics(job_id)
+
+    def boosting_log(self, job_id: Digest) -> BoostingLog:
+        """What this member has recorded of a tree job's boosting rounds."""
+        return BoostingLog(self._store.models, job_id)
+
+    def boosting(self, job_view: JobView) -> BoostingProgress | None:
+        """A tree job's progress; None before its first sum, or if this member doesn't take part."""
+        if not owns_files(self._org, job_view):
+            return None
+        log = self.boosting_log(job_view.id)
+        return log.result(self.result_path(job_view)) or log.progress()
 
     def path_of(self, job_id: Digest, training_round: int) -> Path | None:
         """The path of a round's model, if this member has the file."""

@@ -26,7 +26,7 @@ from node.learning.spec.recipe import (
     Training,
     canonical_json,
 )
-from node.learning.spec.trees import NOT_FOR_TREES, TREES
+from node.learning.spec.trees import NOT_FOR_TREES, TREES, Trees
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
 from node.programs.bundle import SOURCE_BYTES_MAX
@@ -119,6 +119,17 @@ class JobSpec:
     def program(self) -> Program | None:
         """The job's program, under any algorithm. None if it is absent, or invalid, in which case it never runs."""
         return self._section(Program, "model")
+
+    @cached_property
+    def trees(self) -> Trees | None:
+        """The settings of a tree job; None if it is another job, or if they are invalid."""
+        return self._section(Trees, "model") if self.is_trees else None
+
+    @property
+    def tree_loss(self) -> str:
+        """The name of the loss that a tree job reports: `rmse` or `log_loss`."""
+        label = self._fields.get("label")
+        return "rmse" if isinstance(label, dict) and label.get("kind") == "numeric" else "log_loss"
 
     @cached_property
     def privacy(self) -> Privacy | None:

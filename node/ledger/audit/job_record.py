@@ -1,6 +1,7 @@
 """Reads what the ledger records about a training job that has ended, key by key, so that it can be proven.
 
-Model cards contain proofs of exactly the keys that `read_job` reads. Reading another key needs a new card format.
+Model cards contain proofs of exactly the keys that `read_job` or `read_exact_job` reads. Reading another key needs a
+new card format.
 """
 
 from collections import Counter
@@ -12,6 +13,8 @@ from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import store
 from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.exact_types import Ending, Finished
+from node.ledger.contracts.training.options import NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum
 from node.ledger.contracts.training.types import (
     AggregationRecord,
@@ -25,6 +28,7 @@ from node.ledger.contracts.training.types import (
     Version,
 )
 from node.ledger.errors import Unprovable
+from node.ledger.protocol import LATEST
 from node.ledger.state import Readable
 
 
@@ -55,7 +59,7 @@ class JobRecord:
     protection: AggregationRecord
     patience: int | None
     rounds: tuple[TrainingRound, ...]
-    """Every round that was opened, from round 0 on. The last one may never have closed."""
+    """Every round that was opened, from round 0 on; the last may never have closed. An exact job has only its last."""
     metrics: Mapping[int, Mapping[OrgId, int]]
     """The steps that members reported for each round's model, without the rounds that have none."""
     false_sums: tuple[FalseSum, ...]
@@ -74,7 +78,7 @@ class JobRecord:
     @property
     def confirmed_by(self) -> list[OrgId]:
         """The participants that reported the result's digest before its round closed."""
-        record = self.rounds[self.result.training_round]
+        record = next(each for each in self.rounds if each.training_round == self.result.training_round)
         reports = record.haves or record.prepared
         return sorted(report.org for report in reports if report.model == self.result.model)
 
@@ -94,11 +98,7 @@ class JobRecord:
 def read_job(ledger: Readable, id_: Digest) -> JobRecord:
     """Read a job's records. Raises `Unprovable` unless the job has ended and has a model."""
     training = View(ledger, store.CONTRACT)
-    proposed, job = training.load(Proposed, store.proposed_key(id_)), training.load(Job, store.job_key(id_))
-    if proposed is None or job is None:
-        raise Unprovable(f"the ledger has no job {id_.hex()}")
-    if job.state in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING):
-        raise Unprovable(f"job {id_.hex()[:16]} has not ended, so its model may still change; wait for it, or stop it")
+    proposed, job = _read_ended(training, id_)
     if job.model is None:
         raise Unprovable(f"job {id_.hex()[:16]} ended without a model ({job.reason})")
     # A job that is done may have opened one more round, to evaluate its last model or before it was stopped.
@@ -124,6 +124,44 @@ def read_job(ledger: Readable, id_: Digest) -> JobRecord:
         false_sums=store.false_sums(training, id_),
         uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
     )
+
+
+def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
+    """Read the records of an exact job outside a study. Raises `Unprovable` unless all participants finished it.
+
+    The number of keys doesn't depend on the rounds: each had every participant, or the job would have failed.
+    """
+    training = View(ledger, store.CONTRACT)
+    proposed, job = _read_ended(training, id_)
+    options = parse_options((training.load(NamedTerms, store.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
+    if not options.exact or options.study is not None:
+        raise Unprovable(f"job {id_.hex()[:16]} is not an exact training job, so it cannot have trained trees")
+    finished = training.load(Finished, store.finished_key(id_))
+    last = store.training_round(training, id_, job.training_round)
+    is_final = finished is not None and finished.ending is Ending.FINAL
+    if job.state is not JobState.DONE or job.model is None or last is None or not is_final:
+        raise Unprovable(f"job {id_.hex()[:16]} ended without a model ({job.reason or 'its members finished none'})")
+    return JobRecord(
+        id=id_,
+        proposed=proposed,
+        job=job,
+        result=Version(job.training_round, job.model),
+        protection=AggregationRecord(options.aggregation, None),
+        patience=None,
+        rounds=(last,),
+        metrics={},
+        false_sums=(),
+        uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
+    )
+
+
+def _read_ended(training: View, id_: Digest) -> tuple[Proposed, Job]:
+    proposed, job = training.load(Proposed, store.proposed_key(id_)), training.load(Job, store.job_key(id_))
+    if proposed is None or job is None:
+        raise Unprovable(f"the ledger has no job {id_.hex()}")
+    if job.state in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING):
+        raise Unprovable(f"job {id_.hex()[:16]} has not ended, so its model may still change; wait for it, or stop it")
+    return proposed, job
 
 
 def _read_use(ledger: Readable, id_: Digest, org: OrgId, used: Used) -> DataUse:

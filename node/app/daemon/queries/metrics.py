@@ -8,7 +8,7 @@ from typing import Any
 from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.training import JobView, Phase, metrics_of, training_round
+from node.ledger.contracts.training import JobState, JobView, Phase, metrics_of, training_round
 from node.ml.metrics import Evaluation
 from node.operator import shapes
 
@@ -32,7 +32,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
                 "is_complete": is_complete(job, number),
                 "together": mean,
                 "members": members,
-                "here": None if here is None else _own_metrics(here),
+                "here": None if here is None else own_metrics(here),
             }
         )
     return entries
@@ -86,6 +86,9 @@ def read_unused_rounds(training: View, job: JobView, org: OrgId) -> list[int]:
 
 
 def _recent_rounds(job: JobView) -> range:
+    if job.exact:
+        # Only its last state is a model, and no round closes without a member.
+        return range(job.training_round, job.training_round + (job.state is JobState.DONE))
     last = job.training_round if job.current is not None else -1
     return range(max(0, last - ROUNDS_SHOWN_MAX + 1), last + 1)
 
@@ -103,7 +106,8 @@ def _mean(members: Mapping[Any, float], rows: Mapping[Any, int]) -> float | None
     return sum(value * rows[org] for org, value in members.items()) / total if total else None
 
 
-def _own_metrics(evaluation: Evaluation) -> dict[str, Any]:
+def own_metrics(evaluation: Evaluation) -> dict[str, Any]:
+    """An evaluation as JSON."""
     return asdict(evaluation) | {
         "rows": evaluation.rows,
         "headline": evaluation.headline,

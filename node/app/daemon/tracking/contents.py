@@ -7,6 +7,8 @@ from typing import Any
 from node.app.daemon.queries.metrics import read_published
 from node.app.daemon.tracking.history import Point
 from node.app.jobs.options import options_as_json
+from node.engine.training.boosting_log import DONE
+from node.engine.training.results import Results
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import INITIAL_ARRAYS
 from node.ledger.contracts.contract import View
@@ -22,6 +24,22 @@ def own_points(losses: Mapping[int, float], evaluations: Mapping[int, Evaluation
         for name in dict.fromkeys((*BUILT_IN_METRICS, *evaluation.metrics)):
             if (value := evaluation.value_of(name)) is not None:
                 yield Point(f"validation/{name}", number, value, time_ms)
+
+
+def boosting_points(results: Results, job: JobView, time_ms: int) -> list[Point]:
+    """A tree job's pooled losses and this member's metrics by boosting round, and those of its result. Blocks."""
+    if (progress := results.boosting(job)) is None:
+        return []
+    loss = JobSpec.lenient(job.terms.recipe).tree_loss
+    curves = {f"pooled/train/{loss}": progress.training_loss, f"pooled/validation/{loss}": progress.validation_loss}
+    pooled = [Point(name, at, value, time_ms) for name, curve in curves.items() for at, value in enumerate(curve)]
+    points = [*pooled, *own_points({}, results.boosting_log(job.id).evaluations(), time_ms)]
+    if progress.stage != DONE or (number := progress.best_round) is None:
+        return points
+    final = results.metrics(job.id).get(job.training_round)
+    result = [point for point in pooled if point.step == number]
+    result += own_points({}, {} if final is None else {number: final}, time_ms)
+    return [*points, *(point._replace(name=f"result/{point.name}") for point in result)]
 
 
 def published_name(job: JobView) -> str:
@@ -57,14 +75,19 @@ def settings_of(job: JobView) -> dict[str, str]:
         unused |= {"recipe.training", "recipe.clip", f"recipe.model.config.{INITIAL_ARRAYS}"}
     terms = {"rounds": job.terms.rounds, "minimum": job.terms.minimum, "participants": job.terms.participants}
     program = {} if spec.program is None else {"recipe.model.sha256": spec.program.digest}
-    return dict(_flatten({**terms, **options_as_json(job.options), "recipe": spec.as_json()}, "", unused)) | program
+    settings = {**terms, **options_as_json(job.options), "recipe": spec.as_json()}
+    if spec.trees is not None:
+        settings |= {"rounds": spec.trees.n_estimators, "patience": spec.trees.early_stopping_rounds}
+        unused |= {f"aggregation.{name}" for name in ("rule", "max_byzantine", "bits", "max_update", "momentum")}
+    return dict(_flatten(settings, "", unused)) | program
 
 
 def outcome_of(job: JobView) -> dict[str, str]:
     """How the job ended, and which model is its result."""
     outcome = {"state": job.state.name.lower(), "reason": job.reason}
     if job.state is JobState.DONE and job.result is not None:
-        outcome |= {"model_round": str(job.result.training_round), "model": job.result.model.hex()}
+        # The ledger's round of a tree model is a number of sums, which is not a step of its metrics.
+        outcome |= {"model_round": "" if job.exact else str(job.result.training_round), "model": job.result.model.hex()}
     return {name: value for name, value in outcome.items() if value}
 
 

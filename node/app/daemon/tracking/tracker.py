@@ -4,7 +4,7 @@ It only reads the ledger and what training has stored, so training never waits f
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar, TypeVarTuple
@@ -23,10 +23,10 @@ from node.base.types import Digest, Height, OrgId
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
 from node.engine.training.files import read_losses
+from node.engine.training.results import Results
 from node.engine.training.short_ids import owns_files
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, changed_jobs, job, job_ids_of
-from node.ml.metrics import Evaluation
 
 if TYPE_CHECKING:
     from node.app.daemon.tracking.sender import Sender
@@ -60,13 +60,13 @@ class Tracker(Capability):
         settings: Tracking,
         state: StateReader,
         clock: Clock,
-        evaluations_of: Callable[[Digest], Mapping[int, Evaluation]],
+        results: Results,
     ) -> None:
         self._org = org
         self._folder = folder
         self._state = state
         self._clock = clock
-        self._evaluations_of = evaluations_of
+        self._results = results
         self._sender: Sender | None = None
         if settings.mlflow is not None:
             # Imported here, because most daemons don't use MLflow.
@@ -161,8 +161,12 @@ class Tracker(Capability):
 
     async def _record(self, job_view: JobView, recording: _Recording) -> None:
         extend, now_ms = recording.history.extend, self._clock.now().wall_ms
+        if job_view.exact:
+            # The ledger has no metrics of it, so its rounds are not read.
+            await _in_thread(lambda: extend(contents.boosting_points(self._results, job_view, now_ms)))
+            return
         losses = await _in_thread(read_losses, self._folder.models, job_view.id)
-        evaluations = await _in_thread(self._evaluations_of, job_view.id)
+        evaluations = await _in_thread(self._results.metrics, job_view.id)
         await _in_thread(extend, contents.own_points(losses, evaluations, now_ms))
         # Members report on a model in the next round, and a recorded point cannot change.
         end = job_view.training_round + (not job_view.active) - (not is_complete(job_view, job_view.training_round - 1))

@@ -7,10 +7,11 @@ it again and compares the text, so it never has to parse HTML or decide whether 
 the old renderer kept for the cards that exist. For the same reason, this package reads recipes as plain JSON and has
 its own wording. `tests/unit/app/formats/cards/` has cards that every version must verify.
 
-Format 2 omits the settings that a program's own loop ignores. Other jobs get format 1, which earlier releases verify.
+Format 2 omits the settings that a program's own loop ignores. Format 3 is for tree jobs: it proves only their last
+sum, and quotes `node.app.common.disclosures`. Other jobs get format 1, which earlier releases verify.
 """
 
-from node.app.formats.modelcard.file import ModelCardError, VerifiedCard, verify_card, write_card
+from node.app.formats.modelcard.file import ModelCardError, VerifiedCard, read_record, verify_card, write_card
 from node.app.formats.modelcard.own_results import OwnResults, own_results_of
 
-__all__ = ["ModelCardError", "OwnResults", "VerifiedCard", "own_results_of", "verify_card", "write_card"]
+__all__ = ["ModelCardError", "OwnResults", "VerifiedCard", "own_results_of", "read_record", "verify_card", "write_card"]

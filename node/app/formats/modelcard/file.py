@@ -5,10 +5,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from node.app.formats.modelcard import trees
+from node.app.formats.modelcard.forest_summary import ForestSummary, read_forest_summary, summarize_forest
 from node.app.formats.modelcard.loops import Loop, loop_of
 from node.app.formats.modelcard.own_results import OwnResults, read_own_results
 from node.app.formats.modelcard.page import render
-from node.app.formats.modelcard.terms import recipe_of
+from node.app.formats.modelcard.terms import recipe_in, recipe_of
 from node.app.formats.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
 from node.base import crypto
 from node.base.codec import encode
@@ -16,14 +18,19 @@ from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Digest, Genesis
 from node.learning.spec.approval import has_recipe
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
-from node.ledger.audit.job_record import JobRecord, read_job
+from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job
+from node.ledger.contracts.contract import View
+from node.ledger.contracts.training import store as training
+from node.ledger.contracts.training.types import Proposed
 from node.ledger.errors import Unprovable, Untrusted
+from node.ledger.state import Readable
 from node.ml.ports import LearnerError
 
-FORMAT: Final = 2
+FORMAT: Final = 3
 """The latest format."""
+TREES_FORMAT: Final = 3
 
 
 class ModelCardError(ExplainedError):
@@ -41,6 +48,14 @@ class Embedded:
     excerpt: Excerpt
     own_results: bytes
     """`OwnResults` as JSON, or empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmbeddedTrees(Embedded):
+    """The data from which a tree job's card is rendered."""
+
+    forest: bytes
+    """`ForestSummary` as JSON, or empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +84,17 @@ class VerifiedCard:
     """Whether the card has a section with one member's own results, which nothing proves."""
     warnings: tuple[str, ...] = ()
     """What a valid card of an earlier format states wrongly."""
+    is_trees: bool = False
+    """Whether the job trained trees. `model_round` then counts its sums."""
+    has_unverified_trees: bool = False
+    """Whether the card has losses and feature importances, but no model file was given to check them against."""
+
+
+def read_record(ledger: Readable, job: Digest) -> JobRecord:
+    """The records that a job's card shows. Raises `Unprovable` unless the job has ended and has a model."""
+    proposed = View(ledger, training.CONTRACT).load(Proposed, training.proposed_key(job))
+    has_trees = proposed is not None and trees.is_trees(recipe_in(proposed))
+    return read_exact_job(ledger, job) if has_trees else read_job(ledger, job)
 
 
 def write_card(
@@ -78,10 +104,20 @@ def write_card(
     job: Digest,
     own: OwnResults | None = None,
     verify: Verifier = crypto.verify,
+    model: Path | None = None,
 ) -> str:
-    """Return the card of a job's result as HTML. Raises `ModelCardError`, `LedgerError`."""
-    excerpt = prove_query(state, chain, lambda ledger: read_job(ledger, job))
+    """Return the card of a job's result as HTML. Raises `ModelCardError`, `LedgerError`, `OSError`.
+
+    A tree job's card shows the losses and feature importances in its `model` file, if that is given.
+    """
+    record = read_record(state, job)
+    excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job))
     embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
+    if trees.is_trees(recipe_of(record)):
+        summary = b"" if model is None else _summary_of(_check_model(model, record)).model_dump_json().encode()
+        embedded = EmbeddedTrees(job, excerpt, embedded.own_results, summary)
+    elif training.is_exact(View(state, training.CONTRACT), job):
+        raise ModelCardError(f"{job.hex()[:16]} trained no model; to save a query's result, run: lepton stats show")
     encoded = encode(embedded)
     _, page = _render(genesis, embedded, pack(encoded), None, verify)
     if len(encoded) > PROOF_BYTES_MAX or len(page.encode()) > FILE_BYTES_MAX:
@@ -96,10 +132,11 @@ def verify_card(
 
     - the embedded proofs follow from the genesis, and cover every record of a job that has ended;
     - the page is exactly what those records render to;
-    - the model file is the job's result, with the agreed preprocessing and the approved recipe.
+    - the model file is the job's result, with the agreed preprocessing and the approved recipe;
+    - the losses and feature importances on a tree job's card are those in the model file.
     """
     content = CARD.read(path)
-    version, proof, embedded = CARD.unpack(path, content, Embedded)
+    version, proof, embedded = CARD.unpack(path, content, Embedded, {TREES_FORMAT: EmbeddedTrees})
     CARD.require_network(path, embedded.excerpt, genesis)
     certified = embedded.excerpt.path.target
     header = certified.header
@@ -108,8 +145,13 @@ def verify_card(
     except (Untrusted, Unprovable) as error:
         raise ModelCardError(f"the proof in {path} is invalid: {error}. Do not trust this card") from error
     CARD.require_unchanged(path, content, expected)
+    summary = _embedded_summary(embedded, record)
     if model is not None:
-        _check_model(model, record)
+        file = _check_model(model, record)
+        if summary is not None and summary != _summary_of(file):
+            raise ModelCardError(
+                f"the losses or feature importances in {path} are not those of {model}. Do not trust this card"
+            )
     terms = record.proposed.terms
     return VerifiedCard(
         network=genesis.body.name,
@@ -128,6 +170,8 @@ def verify_card(
         signed_by=tuple(signed.org for signed in certified.certificate.signatures),
         has_unverified_results=bool(embedded.own_results),
         warnings=_warnings(version, loop_of(recipe_of(record))),
+        is_trees=version == TREES_FORMAT,
+        has_unverified_trees=summary is not None and model is None,
     )
 
 
@@ -146,18 +190,39 @@ def _render(
     genesis: Genesis, embedded: Embedded, proof: str, version: int | None, verify: Verifier
 ) -> tuple[JobRecord, str]:
     """The proven record and its page. Without a `version`, it has the earliest format that describes the job."""
-    _, record = verify_query(genesis, embedded.excerpt, lambda ledger: read_job(ledger, embedded.job), verify)
+    _, record = verify_query(genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job), verify)
     try:
         own = read_own_results(embedded.own_results, record) if embedded.own_results else None
     except ValueError as error:
         raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
+    if trees.is_trees(recipe_of(record)) != isinstance(embedded, EmbeddedTrees):
+        raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
+    if isinstance(embedded, EmbeddedTrees):
+        summary, element = _embedded_summary(embedded, record), CARD.element(TREES_FORMAT, proof)
+        return record, trees.render(genesis.body.name, embedded.excerpt.path.target, record, summary, own, element)
     loop = Loop.LEPTON if version == 1 else loop_of(recipe_of(record))
     version = version or (1 if loop is Loop.LEPTON else 2)
     element = CARD.element(version, proof)
     return record, render(genesis.body.name, embedded.excerpt.path.target, record, own, element, loop)
 
 
-def _check_model(path: Path, record: JobRecord) -> None:
+def _embedded_summary(embedded: Embedded, record: JobRecord) -> ForestSummary | None:
+    if not isinstance(embedded, EmbeddedTrees) or not embedded.forest:
+        return None
+    try:
+        return read_forest_summary(embedded.forest, trees.column_names(recipe_of(record)))
+    except ValueError as error:
+        raise ModelCardError(f"the card's section on the trees is invalid: {error}") from error
+
+
+def _summary_of(file: bytes) -> ForestSummary:
+    _, forest = open_forest(file)
+    assert forest is not None, "the model has the job's recipe"
+    return summarize_forest(forest)
+
+
+def _check_model(path: Path, record: JobRecord) -> bytes:
+    """The content of the job's model file."""
     file, result = _read_model(path), record.result
     digest = hashlib.sha256(file).digest()
     if digest != result.model:
@@ -181,6 +246,7 @@ def _check_model(path: Path, record: JobRecord) -> None:
         raise ModelCardError(
             f"the participants agreed on {path}, but its {what} differs from the job's. Do not trust this model"
         )
+    return file
 
 
 def _read_model(path: Path) -> bytes:

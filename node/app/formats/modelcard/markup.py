@@ -11,9 +11,14 @@ RANGES_SHOWN_MAX: Final = 12
 # Control, invisible and bidirectional characters. Written out, because Unicode tables differ between Python versions.
 _UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]")
 _BLOCKS = frozenset(("section", "header", "footer", "main", "div", "table", "tr", "p", "h1", "h2", "h3", "li", "ul"))
-_SOURCES = {"proven": "Proven", "declared": "Declared by members", "unverified": "Not verifiable"}
+_SOURCES = {
+    "proven": "Proven",
+    "declared": "Declared by members",
+    "unverified": "Not verifiable",
+    "model": "From the model file",
+}
 
-Source = Literal["proven", "declared", "unverified"]
+Source = Literal["proven", "declared", "unverified", "model"]
 
 
 class Html(str):

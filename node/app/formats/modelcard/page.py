@@ -1,6 +1,6 @@
 """Renders a card from a job's proven records."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from node.app.formats.modelcard import members, terms
@@ -27,9 +27,7 @@ def render(
 ) -> str:
     """The whole page. `certified` is the header that proves the record, and `proof` the element with the proofs."""
     recipe = terms.recipe_of(record)
-    title = tag("title", f"Model card: {record.proposed.terms.name}")
-    sections = tag(
-        "main",
+    sections = (
         _summary(network, record, recipe),
         terms.model_section(record, recipe, loop),
         members.metrics_section(record, recipe),
@@ -38,9 +36,15 @@ def render(
         terms.protections_section(record, recipe),
         terms.terms_section(record, recipe, loop),
         "" if own is None else own_section(own, record, recipe),
-        _verification(certified, has_own_results=own is not None),
+        verification(certified, has_own_results=own is not None),
     )
-    return f"{_HEAD}{title}\n<style>{STYLE}</style>\n</head>\n<body>\n{sections}{proof}\n</body>\n</html>\n"
+    return document(record, sections, proof)
+
+
+def document(record: JobRecord, sections: Sequence[str], proof: str, style: str = "") -> str:
+    """The page with these sections, and with further `style`."""
+    title, main = tag("title", f"Model card: {record.proposed.terms.name}"), tag("main", *sections)
+    return f"{_HEAD}{title}\n<style>{STYLE}{style}</style>\n</head>\n<body>\n{main}{proof}\n</body>\n</html>\n"
 
 
 def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html:
@@ -69,6 +73,14 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         warnings.append(clipping)
     if record.false_sums or any(each.conflicts for each in record.rounds):
         warnings.append(join(tag("b", "The ledger records misbehaviour in this job. "), "See Contributions."))
+    return summary(network, record, warnings, tiles, _outcome(record))
+
+
+def summary(
+    network: str, record: JobRecord, warnings: Sequence[str], tiles: Sequence[tuple[str, str]], outcome: str
+) -> Html:
+    """The top of the page. A tile is a number and its label."""
+    job_terms = record.proposed.terms
     return join(
         tag(
             "header",
@@ -80,9 +92,9 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         tag("div", *(tag("div", tag("b", number), " ", label) for number, label in tiles), class_="tiles"),
         facts(
             [
-                ("Model file (SHA-256)", digest(result.model)),
+                ("Model file (SHA-256)", digest(record.result.model)),
                 ("Confirmed by", ", ".join(record.confirmed_by)),
-                ("Outcome", _outcome(record)),
+                ("Outcome", outcome),
                 ("Network", quoted(network)),
                 ("Job", digest(record.id)),
             ]
@@ -103,11 +115,13 @@ def _outcome(record: JobRecord) -> str:
     return f"{ending}. The result is the model of round {number:,}, {choice}."
 
 
-def _verification(certified: CertifiedHeader, *, has_own_results: bool) -> Html:
+def verification(certified: CertifiedHeader, *, has_own_results: bool, model_meaning: str = "") -> Html:
+    """The section on how to verify the card, and what its labels mean."""
     header = certified.header
     meanings = [
         (badge("proven"), "The ledger records this, and a quorum of the network's members signed that ledger state."),
         (badge("declared"), "The ledger proves who stated this, but not that it is true."),
+        (badge("model"), model_meaning),
         (badge("unverified"), "Only the card's author states this." if has_own_results else ""),
     ]
     block = [

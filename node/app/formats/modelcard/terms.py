@@ -25,6 +25,7 @@ from node.app.formats.modelcard.markup import (
 from node.base.documents import read_object
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import Rule
+from node.ledger.contracts.training.types import Proposed
 from node.ml.accounting import cost_of, epsilon_of
 
 USUAL_DELTA: Final = 1e-5
@@ -37,21 +38,24 @@ _SHOWN_SEPARATELY: Final = ("model", "label", "columns", "training", "held_out",
 
 def recipe_of(record: JobRecord) -> dict[str, Any]:
     """The job's recipe as JSON; empty if it is not a JSON object."""
+    return recipe_in(record.proposed)
+
+
+def recipe_in(proposed: Proposed) -> dict[str, Any]:
+    """A proposal's recipe as JSON; empty if it is not a JSON object."""
     try:
-        return read_object(record.proposed.terms.recipe)
+        return read_object(proposed.terms.recipe)
     except ValueError:
         return {}
 
 
 def model_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> Html:
     """The model's architecture, inputs, output and origin."""
-    model, columns = _object(recipe.get("model")), recipe.get("columns")
-    kind = _text(model.get("kind", "unknown"))
-    details = _settings(
-        {key: model[key] for key in model if key not in ("kind", "source", "sha256", "files", "shared")}
-    )
-    names = [_text(_object(column).get("name")) for column in columns] if isinstance(columns, list) else []
-    files = (join(quoted(name), " ", digest(_text(sha256))) for name, sha256 in _object(model.get("files")).items())
+    model, columns = as_object(recipe.get("model")), recipe.get("columns")
+    kind = as_text(model.get("kind", "unknown"))
+    details = settings({key: model[key] for key in model if key not in ("kind", "source", "sha256", "files", "shared")})
+    names = [as_text(as_object(column).get("name")) for column in columns] if isinstance(columns, list) else []
+    files = (join(quoted(name), " ", digest(as_text(sha256))) for name, sha256 in as_object(model.get("files")).items())
     rows = [
         (
             "Architecture",
@@ -59,7 +63,7 @@ def model_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ),
         ("Program digest", _program_digest(model) if kind == "program" else ""),
         ("Program files", listed(files, Html("<br>"))),
-        ("Predicts", _target(recipe.get("label"))),
+        ("Predicts", target(recipe.get("label"))),
         (f"Input columns ({len(names)})", listed(map(_column, names))),
         ("Values per update", f"{record.job.length:,}"),
         ("Starting point", _start(recipe)),
@@ -88,9 +92,9 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ("Aggregation", f"{_RULES[aggregation.rule]} of {aggregation.bits}-bit updates{momentum}"),
         ("Update limit", f"{limit / 1e9:g} per value and round" if limit else ""),
         ("Weight cap", "" if aggregation.is_robust else cap),
-        ("Local training", _local_training(_object(recipe.get("training")), loop)),
-        ("Validation", "Defined by the program" if is_own_split else _validation(recipe.get("held_out"))),
-        ("Other settings", _settings({key: recipe[key] for key in recipe if key not in omitted})),
+        ("Local training", _local_training(as_object(recipe.get("training")), loop)),
+        ("Validation", "Defined by the program" if is_own_split else validation(recipe.get("held_out"))),
+        ("Other settings", settings({key: recipe[key] for key in recipe if key not in omitted})),
         ("Recipe digest", digest(hashlib.sha256(terms.recipe).digest())),
     ]
     return section("Terms", "proven", facts(rows))
@@ -126,7 +130,7 @@ def protections_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
 def guarantee(record: JobRecord, recipe: Mapping[str, Any]) -> tuple[float, float] | None:
     """The job's ε and δ; None if it is not private, or if its recipe contradicts the cost on the ledger."""
     privacy = recipe.get("privacy")
-    match {"delta": USUAL_DELTA, **_object(privacy)}:
+    match {"delta": USUAL_DELTA, **as_object(privacy)}:
         case {"epsilon": int() | float() as epsilon, "delta": float(delta), "rounds": int(rounds)}:
             is_valid = 0 < epsilon <= EPSILON_MAX and 0 < delta < 1 and rounds >= record.proposed.terms.rounds
             if is_valid and cost_of(epsilon, delta) == record.protection.privacy_cost:
@@ -166,7 +170,7 @@ def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
     if delta > USUAL_DELTA:
         text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {at_usual_delta(epsilon, delta)[0]:g}."
     text += " The guarantee is weaker for a person with several rows, or a row that is in several data sets or files."
-    has_program = _object(recipe.get("model")).get("kind") == "program"
+    has_program = as_object(recipe.get("model")).get("kind") == "program"
     if has_program:
         text += " This holds only if the program is honest and treats examples independently."
     if has_program or recipe.get("start") is not None:
@@ -184,30 +188,31 @@ def _charges(uses: tuple[DataUse, ...]) -> Iterator[tuple[str, ...]]:
 
 
 def _program_digest(model: Mapping[str, Any]) -> Html:
-    source = _text(model.get("source", ""))
-    return digest(hashlib.sha256(source.encode()).digest() if source else _text(model.get("sha256")))
+    source = as_text(model.get("source", ""))
+    return digest(hashlib.sha256(source.encode()).digest() if source else as_text(model.get("sha256")))
 
 
-def _target(label: Any) -> str:
+def target(label: Any) -> str:
+    """What a model with this label predicts."""
     match label:
         case None:
             return "Defined by the program"
         case str():
             return join("The probability that ", _column(label), " is 1")
         case {"kind": "categorical", "name": str(name), "categories": list(classes)}:
-            return join(_column(name), ", one of: ", listed(quoted(_text(each)) for each in classes))
+            return join(_column(name), ", one of: ", listed(quoted(as_text(each)) for each in classes))
         case {"kind": "numeric", "name": str(name)}:
             return join("The value of ", _column(name))
         case {"kind": "survival", "name": str(name), "event": str(event)}:
             return join("The relative hazard of ", _column(event), " over ", _column(name), " (Cox model)")
-    return quoted(_text(label))
+    return quoted(as_text(label))
 
 
 def _start(recipe: Mapping[str, Any]) -> str:
     if recipe.get("start") is None:
         return "Initial parameters derived from the seed"
     return join(
-        digest(_text(_object(recipe["start"]).get("sha256"))),
+        digest(as_text(as_object(recipe["start"]).get("sha256"))),
         note(
             "The SHA-256 of a file from the proposer: a program's initial parameters, or an earlier job's model. "
             "This card does not cover how that file was made; an earlier job has its own card."
@@ -222,32 +227,36 @@ def _local_training(training: Mapping[str, Any], loop: Loop) -> str:
         return join("Defined by the program's ", tag("code", "train"), " function")
     if loop is Loop.UNKNOWN:
         function = tag("code", "train")
-        return join("Defined by the program if it has a ", function, " function. Otherwise: ", _settings(training))
-    return _settings(training)
+        return join("Defined by the program if it has a ", function, " function. Otherwise: ", settings(training))
+    return settings(training)
 
 
-def _validation(held_out: Any) -> str:
+def validation(held_out: Any) -> str:
+    """Which rows are held out."""
     match held_out:
         case None | False:
             return "No rows are held out"
         case True:
             return "Each member holds out a fifth of its rows"
         case {"latest": column}:
-            return join("Each member holds out its latest rows by ", _column(_text(column)))
-    return join("Each member holds out a fifth of its rows, grouped by ", _column(_text(held_out)))
+            return join("Each member holds out its latest rows by ", _column(as_text(column)))
+    return join("Each member holds out a fifth of its rows, grouped by ", _column(as_text(held_out)))
 
 
 def _column(name: str) -> Html:
     return tag("code", quoted(name))
 
 
-def _settings(values: Mapping[str, Any]) -> Html:
-    return listed(quoted(f"{key} = {_text(value)}") for key, value in sorted(values.items()) if value != {})
+def settings(values: Mapping[str, Any]) -> Html:
+    """Names and values, sorted."""
+    return listed(quoted(f"{key} = {as_text(value)}") for key, value in sorted(values.items()) if value != {})
 
 
-def _object(value: Any) -> dict[str, Any]:
+def as_object(value: Any) -> dict[str, Any]:
+    """A JSON object, or an empty one for any other value."""
     return value if isinstance(value, dict) else {}
 
 
-def _text(value: Any) -> str:
+def as_text(value: Any) -> str:
+    """A string as it is, and any other value as JSON."""
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, sort_keys=True)

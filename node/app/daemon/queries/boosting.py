@@ -1,0 +1,43 @@
+"""Describes a tree job in boosting rounds, of which the ledger knows nothing."""
+
+from node.app.daemon.queries.metrics import own_metrics
+from node.engine.training.results import Results
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts.training import JobState, JobView
+from node.operator import shapes
+
+
+def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
+    """The job's settings and its progress at this member; None unless it trains trees."""
+    spec = JobSpec.lenient(job.terms.recipe) if job.exact else None
+    if spec is None or spec.trees is None:
+        return None
+    progress, is_done = results.boosting(job), job.state is JobState.DONE
+    boosting: shapes.Boosting = {
+        "rounds_max": spec.trees.n_estimators,
+        "patience": spec.trees.early_stopping_rounds,
+        "loss": spec.tree_loss,
+        "stage": None,
+        "rounds": None,
+        "best_round": None,
+        "stopped_early": False,
+        "training_loss": None,
+        "validation_loss": None,
+        "here": None,
+    }
+    if progress is None:
+        return boosting
+    shown = progress.best_round if is_done and progress.best_round is not None else progress.rounds
+    evaluations = results.boosting_log(job.id).evaluations(latest=True) if job.active else {}
+    if evaluations:
+        boosting["here"] = {"round": max(evaluations), **own_metrics(evaluations[max(evaluations)])}
+    boosting["stage"], boosting["rounds"], boosting["best_round"] = progress.stage, progress.rounds, progress.best_round
+    boosting["stopped_early"] = is_done and not job.reason and progress.rounds < spec.trees.n_estimators
+    boosting["training_loss"] = _after(shown, progress.training_loss)
+    boosting["validation_loss"] = _after(shown, progress.validation_loss)
+    return boosting
+
+
+def _after(rounds: int, losses: tuple[float, ...]) -> float | None:
+    """The loss after this many rounds, or the latest one: it is part of a later sum than the round's trees."""
+    return losses[min(rounds, len(losses) - 1)] if losses else None
