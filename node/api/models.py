@@ -238,14 +238,12 @@ class Models:
                 "a training script has its own loop, so Lepton cannot fine-tune its model. Load the result of "
                 f"`lepton model export {model} --out model.pt` in the script, and run it outside Lepton"
             )
-        start, settings = spec.start, spec.recipe.model
+        earlier, settings = spec.start.rounds if spec.start else 0, spec.recipe.model
         if isinstance(settings, Trees):
             if (rounds or 0) > ESTIMATORS_MAX or (learning_rate or 0) > 1:
                 raise InvalidArgument(f"for trees, --rounds must be at most {ESTIMATORS_MAX}, and --learning-rate 1")
-            rounds = rounds or min(
-                default_rounds(settings.n_estimators + (start.rounds if start else 0)), ESTIMATORS_MAX
-            )
-        search = Search(rounds or default_rounds(job["rounds"] + (start.rounds if start else 0)), learning_rate)
+            rounds = rounds or min(default_rounds(settings.n_estimators + earlier), ESTIMATORS_MAX)
+        search = Search(rounds or default_rounds(job["rounds"] + earlier), learning_rate)
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
             content, train = _read(path), finetune

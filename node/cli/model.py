@@ -130,10 +130,7 @@ def list_models(
         if json:
             print_json(versions)
             return
-        rows = [
-            (_round_of(owner, version["training_round"]) + " (result)" * version["is_result"], *_version_row(version))
-            for version in versions
-        ]
+        rows = [_version_row(owner, version) for version in versions]
         print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, rows)
         return
     with_model = [
@@ -331,9 +328,10 @@ def _round_of(job: Mapping[str, Any], training_round: int | None) -> str:
     return "final" if job.get("boosting") else str(training_round)
 
 
-def _version_row(version: ModelVersion) -> tuple[str, ...]:
+def _version_row(job: Job, version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
+        _round_of(job, version["training_round"]) + " (result)" * version["is_result"],
         number(version["together"]),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),

@@ -186,9 +186,7 @@ def _with_tree_search(path: Path, task_file: TaskFile, files: list[Path]) -> Tas
         return task_file
     config = {"search": TREE_SEARCH, **task_file.config}
     if isinstance(ranges := config["search"], dict) and any(name.startswith("training.") for name in ranges):
-        raise TaskFileError(
-            f'{path}: trees have no `training` fields; search their settings, such as "model.max_depth"'
-        )
+        raise TaskFileError(f'{path}: trees have no `training` fields; search settings such as "model.max_depth"')
     return task_file.model_copy(update={"config": config})
 
 

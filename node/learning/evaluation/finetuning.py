@@ -28,11 +28,13 @@ from node.learning.evaluation.reports import (
 )
 from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import compare, score, selection_in, validation_mask
+from node.learning.evaluation.tree_tuning import TreeTrainer
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.instance import release_instance
 from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.trees import Trees
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError
 
@@ -79,8 +81,13 @@ def finetune(
     training, fitting, tuning, validation = (rows.part(np.flatnonzero(mask)) for mask in masks)
     if not fitting.count or not tuning.count:
         raise LearnerError(f"Too few training rows or groups ({training.count} rows) to set some aside for tuning.")
-    trainer = _Trainer(training, fitting, tuning, search.rounds_max, progress)
-    rates = [factor * recipe.training.learning_rate for factor in RATE_FACTORS]
+    trainer: _Trainer | TreeTrainer
+    if isinstance(recipe.model, Trees):
+        trainer = TreeTrainer(training, fitting, tuning, search.rounds_max, progress)
+        rates = [recipe.model.learning_rate]
+    else:
+        trainer = _Trainer(training, fitting, tuning, search.rounds_max, progress)
+        rates = [factor * recipe.training.learning_rate for factor in RATE_FACTORS]
 
     models: dict[ModelName, _Model] = {"federated": (preprocessing, parameters)}
     schedules: dict[ModelName, Schedule] = {}
@@ -109,7 +116,7 @@ def finetune(
         local_only_schedule=schedules.get("local_only"),
         fine_tuned_schedule=schedules["fine_tuned"],
         differences=tuple(compare(scores, model, baseline) for model, baseline in _PAIRS if baseline in scores),
-        notes=(*notes, *_schedule_notes(schedules, search.rounds_max)),
+        notes=(*notes, *_schedule_notes(recipe, schedules, search.rounds_max)),
     )
     preprocessing, parameters = models["fine_tuned"]
     return comparison, write_fine_tuned(file, parameters, preprocessing.numeric)
@@ -187,14 +194,17 @@ def _rounds(start: _Model, rows: Rows, schedule: Schedule) -> Iterator[bytes]:
 
 def _local_recipe(recipe: Recipe) -> Recipe:
     """The recipe without what serves only federated training, and with its learning rate schedule restarted."""
+    if recipe.is_trees:
+        return recipe
     training = recipe.training.model_copy(update={"proximal_mu": 0.0})
     start = recipe.start and recipe.start.model_copy(update={"rounds": 0})
     return recipe.model_copy(update={"privacy": None, "training": training, "start": start})
 
 
-def _schedule_notes(schedules: dict[ModelName, Schedule], rounds_max: int) -> Iterator[str]:
+def _schedule_notes(recipe: Recipe, schedules: dict[ModelName, Schedule], rounds_max: int) -> Iterator[str]:
+    unchanged = "gained no trees" if recipe.is_trees else "has its initial weights"
     for name, schedule in schedules.items():
         if schedule.rounds == rounds_max:
             yield f"the {MODEL_TITLES[name]} model was still improving in round {rounds_max}, its last: raise --rounds"
         elif not schedule.rounds:
-            yield f"training did not help on the tuning rows, so the {MODEL_TITLES[name]} model has its initial weights"
+            yield f"training did not help on the tuning rows, so the {MODEL_TITLES[name]} model {unchanged}"

@@ -1,4 +1,4 @@
-"""The encoding of a forest, which docs/storage.md#tree-models specifies.
+"""The encoding of a forest, which docs/internals/tree-models.md specifies.
 
 Nodes are stored in level order, so the children of the k-th split are nodes 2k + 1 and 2k + 2, and no encoding can
 share a node. Each forest has exactly one encoding. Decoding treats its input as untrusted, and validates all trees at

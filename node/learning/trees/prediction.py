@@ -1,4 +1,8 @@
-"""Evaluates a forest on a float32 feature matrix, in which NaN means missing."""
+"""Evaluates a forest on a float32 feature matrix, in which NaN means missing.
+
+Following each row down a tree takes several gathers per level, which NumPy does slowly. So every split is tested on a
+whole column instead, and the rows that reach a node are a bitset. Trees share most thresholds, so tests are cached.
+"""
 
 from typing import Final
 
@@ -7,31 +11,32 @@ from numpy.typing import NDArray
 
 from node.learning.spec.forest import LEAF, Forest, Tree
 
-BLOCK_ROWS: Final = 8192
-"""The rows that pass through trees together, so that they stay in the CPU's cache."""
-GROUP_TREES: Final = 32
-"""The trees whose lookup tables are in memory together."""
+BLOCK_ROWS: Final = 1 << 16
+CACHED_TESTS_MAX: Final = 4096
+"""Each takes one bit per row of a block."""
+
+_Bits = NDArray[np.uint8]
+"""One bit per row."""
 
 
 def margins(forest: Forest, features: NDArray[np.float32]) -> NDArray[np.float64]:
     """Return the raw outputs, of shape (rows, outputs). The trees are summed in order, in float64."""
-    outputs = len(forest.base)
     total = np.tile(np.array(forest.base, np.float64)[:, None], len(features))
-    for first in range(0, len(forest.trees), GROUP_TREES):
-        routers = [_Router(tree) for tree in forest.trees[first : first + GROUP_TREES]]
-        for start in range(0, len(features), BLOCK_ROWS):
-            block = _Block(features[start : start + BLOCK_ROWS])
-            for index, router in enumerate(routers, first):
-                total[index % outputs, start : start + BLOCK_ROWS] += router.value.take(router.leaves(block))
+    for start in range(0, len(features), BLOCK_ROWS):
+        block = _Block(features[start : start + BLOCK_ROWS])
+        for index, tree in enumerate(forest.trees):
+            leaves, paths = block.paths(tree)
+            total[index % len(total), start : start + BLOCK_ROWS] += tree.value[leaves].astype(np.float64).take(paths)
     return np.ascontiguousarray(total.T)
 
 
 def leaves_of(tree: Tree, features: NDArray[np.float32]) -> NDArray[np.int32]:
     """Return the node at which each row ends."""
-    router, leaves = _Router(tree), np.empty(len(features), np.int32)
+    nodes = np.empty(len(features), np.int32)
     for start in range(0, len(features), BLOCK_ROWS):
-        leaves[start : start + BLOCK_ROWS] = router.leaves(_Block(features[start : start + BLOCK_ROWS]))
-    return leaves
+        leaves, paths = _Block(features[start : start + BLOCK_ROWS]).paths(tree)
+        nodes[start : start + BLOCK_ROWS] = leaves.take(paths)
+    return nodes
 
 
 def predictions(forest: Forest, margins: NDArray[np.float64]) -> NDArray[np.float64]:
@@ -56,45 +61,62 @@ def depth_of(tree: Tree) -> int:
 
 
 class _Block:
-    """Consecutive rows as one flat array."""
+    """Consecutive rows, with the results of the tests that trees have made on them."""
 
     def __init__(self, features: NDArray[np.float32]) -> None:
-        self.cells = features.ravel()
-        self.row_starts = np.arange(len(features)) * features.shape[1]
-        self.has_missing = bool(np.isnan(self.cells).any())
+        self._features = features
+        self._columns: dict[int, tuple[NDArray[np.float32], _Bits]] = {}
+        self._codes: dict[int, tuple[NDArray[np.intp], int]] = {}
+        self._tests: dict[tuple[int, float], _Bits] = {}
 
+    def paths(self, tree: Tree) -> tuple[NDArray[np.int32], NDArray[np.unsignedinteger]]:
+        """Return the leaf of each path, and each row's path, whose bit d says that it went right at depth d."""
+        count = len(self._features)
+        feature, left, threshold, default_left = (
+            array.tolist() for array in (tree.feature, tree.left, tree.threshold, tree.default_left)
+        )
+        depth = depth_of(tree)
+        leaves, paths = np.zeros(1 << depth, np.int32), np.zeros(count, np.min_scalar_type((1 << depth) - 1))
+        level: list[tuple[int, int, _Bits]] = [(0, 0, np.full((count + 7) // 8, 255, np.uint8))]
+        for bit in (1 << at for at in range(depth)):
+            went_right, below = np.zeros((count + 7) // 8, np.uint8), []
+            for node, path, rows in level:
+                if left[node] == LEAF:
+                    leaves[path] = node
+                    continue
+                right = self._test(feature[node], tree.right_categories.get(node, threshold[node]))
+                right = rows & (right if default_left[node] else right | self._column(feature[node])[1])
+                went_right |= right
+                below += [(left[node], path, rows ^ right), (left[node] + 1, path | bit, right)]
+            paths |= np.unpackbits(went_right, count=count) * paths.dtype.type(bit)
+            level = below
+        for node, path, _ in level:
+            leaves[path] = node
+        return leaves, paths
 
-class _Router:
-    """A tree as lookup tables that move all rows down one level at a time. A leaf leads to itself."""
+    def _test(self, feature: int, rule: float | tuple[int, ...]) -> _Bits:
+        """The rows whose value is at least a threshold, or among some categories."""
+        if not isinstance(rule, float):
+            codes, size = self._codes_of(feature)
+            is_member = np.zeros(max(size, max(rule, default=0) + 1) + 1, np.bool_)
+            is_member.put(rule, True)
+            return np.packbits(is_member.take(codes))
+        if (bits := self._tests.get((feature, rule))) is None:
+            bits = np.packbits(self._column(feature)[0] >= np.float32(rule))
+            if len(self._tests) < CACHED_TESTS_MAX:
+                self._tests[feature, rule] = bits
+        return bits
 
-    def __init__(self, tree: Tree) -> None:
-        is_leaf, categorical = tree.left == LEAF, list(tree.right_categories)
-        self.value = tree.value.astype(np.float64)
-        self._depth = depth_of(tree)
-        self._feature = np.where(is_leaf, 0, tree.feature).astype(np.intp)
-        self._left = np.where(is_leaf, np.arange(len(is_leaf)), tree.left).astype(np.intp)
-        self._default_right = ~(tree.default_left | is_leaf)
-        # No value is at least NaN, so only numeric splits send rows right by their threshold.
-        self._threshold = np.where(is_leaf, np.float32("nan"), tree.threshold)
-        self._threshold[categorical] = np.nan
-        # The first row serves all other nodes, and the last column all values that no set contains.
-        self._last = max((members[-1] + 1 for members in tree.right_categories.values() if members), default=0)
-        self._goes_right = np.zeros((len(categorical) + 1, self._last + 1), np.bool_)
-        self._set_start = np.zeros(len(is_leaf), np.intp)
-        for row, (node, members) in enumerate(tree.right_categories.items(), 1):
-            self._goes_right[row].put(members, True)
-            self._set_start[node] = row * (self._last + 1)
+    def _column(self, feature: int) -> tuple[NDArray[np.float32], _Bits]:
+        """A feature's values, and the rows in which it is missing."""
+        if feature not in self._columns:
+            values = np.ascontiguousarray(self._features[:, feature])
+            self._columns[feature] = values, np.packbits(np.isnan(values))
+        return self._columns[feature]
 
-    def leaves(self, block: _Block) -> NDArray[np.intp]:
-        node = np.zeros(len(block.row_starts), np.intp)
-        for _ in range(self._depth):
-            # The indices are valid, and `wrap` is the fastest mode.
-            values = block.cells.take(self._feature.take(node, mode="wrap") + block.row_starts, mode="wrap")
-            right = values >= self._threshold.take(node, mode="wrap")
-            if block.has_missing:
-                right |= np.isnan(values) & self._default_right.take(node, mode="wrap")
-            if self._last:
-                category = np.fmax(np.fmin(values, self._last), 0).astype(np.intp)
-                right |= self._goes_right.take(self._set_start.take(node, mode="wrap") + category, mode="wrap")
-            node = self._left.take(node, mode="wrap") + right
-        return node
+    def _codes_of(self, feature: int) -> tuple[NDArray[np.intp], int]:
+        """A categorical feature's indices, with -1 for missing values, and their upper bound."""
+        if feature not in self._codes:
+            codes = np.fmax(self._column(feature)[0], -1).astype(np.intp)
+            self._codes[feature] = codes, int(codes.max()) + 1
+        return self._codes[feature]

@@ -5,14 +5,14 @@ import pytest
 
 from node.learning.spec.modelfile import open_forest
 from node.learning.trees.importance import importances
-from node.learning.trees.prediction import BLOCK_ROWS, GROUP_TREES, depth_of, leaves_of, margins, predictions
+from node.learning.trees.prediction import BLOCK_ROWS, depth_of, leaves_of, margins, predictions
 from tests.tools.forests import LABELS, naive_leaf, naive_margins, random_forest, random_matrix, random_model_file
 
 
 @pytest.mark.parametrize("task", LABELS)
 def test_margins_of_a_model_file_equal_a_naive_traversal(task):
-    original = random_forest(1, task, rounds=GROUP_TREES + 2)
-    _, forest = open_forest(random_model_file(1, task, rounds=GROUP_TREES + 2))
+    original = random_forest(1, task, rounds=20)
+    _, forest = open_forest(random_model_file(1, task, rounds=20))
     matrix = random_matrix(forest, 60)
     matrix[:2, 0] = np.inf, -np.inf
 
