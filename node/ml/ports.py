@@ -61,6 +61,16 @@ class Trained:
 
 
 @dataclass(frozen=True, slots=True)
+class Histograms:
+    """A member's contribution to one sum of a tree job."""
+
+    words: bytes
+    """Little-endian int32."""
+    evaluation: Evaluation | None = None
+    """The finished trees' metrics on this member's held-out rows, if they were requested and there are such rows."""
+
+
+@dataclass(frozen=True, slots=True)
 class RowScores:
     """A label and a prediction for each row, as little-endian float64. They never leave the member."""
 
@@ -112,6 +122,12 @@ class Learner(Protocol):
 
         Other participants can read these lines, so they must reveal nothing about the rows.
         """
+        ...
+
+    async def histograms(
+        self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
+    ) -> Histograms:
+        """Compute the contribution to the next sum of a tree job. It depends only on `state` and the rows."""
         ...
 
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:

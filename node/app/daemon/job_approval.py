@@ -140,7 +140,7 @@ class Approvals:
         if approved is None:
             if job.state is not JobState.PROPOSED or self._org not in job.terms.participants:
                 return ()
-            why = _why_wrong_direction(job) or self._egress.why_not(job)
+            why = self._why_not(job)
             return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
         try:
             selection = read_selection(self._folder.approvals, job.id, approved)
@@ -160,8 +160,20 @@ class Approvals:
                 f"the id of job {twin} begins with the same {SHORT_ID_DIGITS} digits, so the two jobs would share "
                 "files. That does not happen by chance: refuse both, and ask their proposer for an explanation"
             )
-        if (why := why_inconsistent(job) or _why_wrong_direction(job) or self._egress.why_not(job)) is not None:
+        if (why := why_inconsistent(job) or self._why_not(job)) is not None:
             raise OperatorRefusal(why)
+
+    def _why_not(self, job: JobView) -> str | None:
+        return _why_wrong_direction(job) or self._egress.why_not(job) or self._why_wrong_terms(job)
+
+    def _why_wrong_terms(self, job: JobView) -> str | None:
+        if not JobSpec.lenient(job.terms.recipe).is_training:
+            return None
+        try:
+            algorithm_of(job, self._learner)
+        except LearnerError as error:
+            return f"{error} Ask {job.proposer} to propose it again."
+        return None
 
     async def _require_no_bypass(self, path: Path, declared: tuple[str, ...]) -> None:
         try:

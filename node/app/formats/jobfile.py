@@ -31,7 +31,7 @@ from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
-from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, Trees
+from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.training import (
@@ -291,9 +291,9 @@ def sums_of(recipe: Recipe) -> int:
     # Imported lazily: loads NumPy.
     from node.learning.trees.boosting import length_bound, sums_max
 
-    if (length := length_bound(recipe)) > tree_job.WORDS_MAX:
+    if (length := length_bound(recipe)) > WORDS_MAX:
         raise JobFileError(
-            f"each sum of histograms could have {length:,} values, and the limit is {tree_job.WORDS_MAX:,}; lower "
+            f"each sum of histograms could have {length:,} values, and the limit is {WORDS_MAX:,}; lower "
             "`max_depth`, `max_bin` or `colsample_bytree`, or use fewer columns, categories or classes"
         )
     if (sums := sums_max(recipe)) > ROUNDS_MAX:

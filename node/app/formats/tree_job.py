@@ -11,8 +11,6 @@ from node.app.formats.protection_tables import AggregationTable
 from node.learning.spec.trees import ESTIMATORS_MAX, TREES, Trees
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
-WORDS_MAX: Final = 1 << 24
-"""The most words in a sum. Every participant holds several copies of them."""
 _TOP_LEVEL_NAMES: Final = {"n_estimators": "rounds", "early_stopping_rounds": "patience"}
 _ALIASES: Final = {
     "eta": "`learning_rate`",

@@ -58,6 +58,10 @@ UNABLE_REASON = "see the members' logs"
 """The only reason that is published when preparing fails. The error may quote rows, or be a program's own text."""
 FAILED_RULE = "computation-failed"
 LOST_RULE = "input-lost"
+EGRESS_RULE = "egress-policy"
+PERMISSION_RULE = "data-permission-ended"
+SUM_RULE = "invalid-sum"
+CORRUPT_RULE = "received-corrupt-data"
 """The reasons for leaving an exact job, besides a `Veto`."""
 
 Calls = list[tuple[str, object]]

@@ -20,7 +20,7 @@ from node.core.averaging import (
     WorkOutcome,
 )
 from node.core.averaging.sum.shares import UnmaskError
-from node.core.averaging.types import Corrupt, FetchShares, Unmask, Veto
+from node.core.averaging.types import Corrupt, FetchShares, FinalState, Unmask, Veto
 from node.engine.training.algorithms.interface import VetoError
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.preprocessing import Preprocessor
@@ -78,7 +78,10 @@ class Dispatcher:
                 await self.secure.recover_seeds(step)
             case MakeModel():
                 unmasker = self.secure.unmasker(step) if step.job.aggregation.secure else None
-                return await self.all_reduce.make_model(step, previous, unmasker)
+                outcome = await self.all_reduce.make_model(step, previous, unmasker)
+                if isinstance(outcome, FinalState):
+                    await self.trainer.evaluate_result(step)
+                return outcome
             case _:
                 assert_never(step.work)
         return None

@@ -18,6 +18,7 @@ from node.engine.training.requests import ModelRequest
 from node.learning.spec.job import FEDAVG, JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
+from node.learning.trees.boosting import length_bound
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView
@@ -46,15 +47,25 @@ class EgressPolicy:
     """Whether jobs may share the names of categories that their recipe does not list."""
     k_min: int = 1
     """The smallest allowed k of a study."""
+    allow_trees: bool | None = None
+    """Whether jobs may sum histograms, whose cells may have one row. By default they may, unless `k_min` is set."""
 
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
         if job.study is not None:
             # They depend on the study's plan, and on whether this member has data: see `study_violations`.
             return []
-        violations = []
+        violations, is_trees = [], JobSpec.lenient(job.terms.recipe).is_trees
+        if is_trees and self.allow_trees is False:
+            violations.append("egress.allow_trees is false, but the job trains trees")
+        if is_trees and self.allow_trees is None and self.k_min > 1:
+            violations.append(
+                f"egress.k_min is {self.k_min}, but the histograms of trees have cells with a single row "
+                "(to accept that, set egress.allow_trees = true)"
+            )
         if self.values_max is not None and (values := _update_values(job)) > self.values_max:
-            violations.append(f"egress.values_max is {self.values_max:,}, but the job's updates have {values:,} values")
+            subject = "histograms may have" if is_trees else "updates have"
+            violations.append(f"egress.values_max is {self.values_max:,}, but the job's {subject} {values:,} values")
         if self.norm_max is not None and JobSpec.lenient(job.terms.recipe).algorithm != FEDAVG:
             violations.append("egress.norm_max is set, but the job's algorithm does not clip its updates")
         if self.require_secure and not job.aggregation.secure:
@@ -109,7 +120,8 @@ class EgressPolicy:
 
     def warnings(self, job: JobView) -> tuple[str, ...]:
         """What may make the job violate the policy only after it has started, for an operator who approves it."""
-        if self.values_max is None or not has_open_columns(job.terms.recipe):
+        recipe = job.terms.recipe
+        if self.values_max is None or not has_open_columns(recipe) or JobSpec.lenient(recipe).is_trees:
             return ()
         return (
             f"the job's open columns make its model larger in round 0; if it then exceeds egress.values_max = "
@@ -147,7 +159,8 @@ def _update_values(job: JobView) -> int:
     if job.state is not JobState.PROPOSED:
         return job.length
     try:
-        return declared_length(JobSpec.parse(job.terms.recipe).recipe)
+        recipe = JobSpec.parse(job.terms.recipe).recipe
+        return length_bound(recipe) if recipe.is_trees else declared_length(recipe)
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0

@@ -20,6 +20,7 @@ from structlog.contextvars import bind_contextvars
 from node.base.codec import encode
 from node.base.ports import Clock, Entropy, Sealer, StateReader, Transport, Writes
 from node.base.types import Digest, Height, OrgId, Tick, TrainingProgress
+from node.core.averaging.round_plan import EGRESS_RULE, FAILED_RULE, PERMISSION_RULE
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
     EndWork,
@@ -56,7 +57,7 @@ from node.engine.training.rounds import RoundKey, Rounds
 from node.engine.training.secure import JobKeyStore, SecureAggregation
 from node.engine.training.serving import Server
 from node.engine.training.site import Rows
-from node.engine.training.sitting_out import InputChecker, pause_notes
+from node.engine.training.sitting_out import InputChecker, offline_notes, pause_notes
 from node.engine.training.starts import StartFiles
 from node.engine.training.step import Services
 from node.engine.training.threads import return_freed_memory
@@ -118,6 +119,7 @@ class TrainingEngine(Capability):
         self._org = org
         self._state = state
         self._learner = learner
+        self._transport = transport
         self._rows = rows
         self._clock = clock
         self._submit = submit
@@ -190,6 +192,7 @@ class TrainingEngine(Capability):
             *self._starts.notes(),
             *self._secure.notes(),
             *(() if current is None else pause_notes(current)),
+            *(() if current is None else offline_notes(current, {self._org, *self._transport.connected()})),
             *([STILL_LOADING] if self._is_absent_loading() else []),
         ]
         worked_on = self._report.worked_on
@@ -276,7 +279,8 @@ class TrainingEngine(Capability):
         changed, is_all = self._jobs.read()
         if is_all:
             self._starts.resume(changed)
-            changed += self._retention.ended_queries()
+            for ended in self._retention.ended_exact_jobs():
+                self._tasks.spawn(ended.id, self._delete_states, ended)
         else:
             self._starts.follow(changed)
         for id_ in self._secure.ended_jobs(None if is_all else changed):
@@ -295,7 +299,9 @@ class TrainingEngine(Capability):
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs.views[job_view.id] = job_view
             if job_view.active and (why := self._egress.why_not(job_view)):
-                self._stay_out(job_view, why)
+                self._stay_out(job_view, why, EGRESS_RULE)
+            if job_view.exact and was_running and not job_view.active:
+                self._tasks.spawn(job_view.id, self._delete_states, job_view)
             if not job_view.active and (
                 was_running or job_view.id in self._jobs.views or job_view.id in self._jobs.abandoned
             ):
@@ -318,17 +324,24 @@ class TrainingEngine(Capability):
             self._jobs.forget(query.id)
             self._tasks.spawn(query.id, self._delete_states, query)
 
-    async def _delete_states(self, query: JobView) -> None:
-        """Delete an ended query's inputs, and later once more: a write that had begun cannot be cancelled."""
-        for wait_ms in (0, LINGER_DEADLINES * query.terms.progress_deadline_ms):
+    async def _delete_states(self, ended: JobView) -> None:
+        """Delete an ended exact job's inputs, and later once more: a write that had begun cannot be cancelled."""
+        for wait_ms in (0, LINGER_DEADLINES * ended.terms.progress_deadline_ms):
             await asyncio.sleep(wait_ms / 1000)
-            self._models.latest.pop(query.id, None)
-            await self._retention.prune(query, query.training_round + 1)
+            self._models.latest.pop(ended.id, None)
+            await self._retention.prune(ended, ended.training_round + 1)
 
-    def _stay_out(self, job_view: JobView, why: str) -> None:
-        """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late."""
+    def _stay_out(self, job_view: JobView, why: str, rule: str = FAILED_RULE) -> None:
+        """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late.
+
+        If it is an exact training job, this member leaves it, and publishes `rule` as the reason.
+        """
         if job_view.active and job_view.id not in self._jobs.abandoned:
             self._jobs.abandoned[job_view.id] = why
+            if job_view.exact and job_view.study is None:
+                self._jobs.rules[job_view.id] = rule
+                if job_view.id == self._report.worked_on:
+                    self._report.error = why
             self._log(f"{job_view.name}: {why}")
             self._notify_scheduler(JobAbandoned(job_view.id))
 
@@ -386,6 +399,9 @@ class TrainingEngine(Capability):
             self._stay_out(query, why)
 
     def _stop_training(self, current: JobView, why: str) -> None:
+        if current.exact:
+            self._stay_out(current, why, PERMISSION_RULE)
+            return
         self._rounds.stop_training(current, why)
         if self._unpermitted_job != current.id:
             self._unpermitted_job = current.id
@@ -451,8 +467,8 @@ class TrainingEngine(Capability):
         if job_id not in self._jobs.views or job_id in self._jobs.abandoned:
             return
         self._jobs.abandoned[job_id] = (
-            f"An unexpected {type(error).__name__} stopped this job at this member; the log has the traceback. "
-            "Restart the daemon to try again."
+            f"An unexpected {type(error).__name__} stopped this job at this member; the log has the traceback."
+            + ("" if self._jobs.views[job_id].exact else " Restart the daemon to try again.")
         )
         if job_id == self._report.worked_on:
             self._report.error = self._jobs.abandoned[job_id]

@@ -32,6 +32,8 @@ class OwnJobs:
         """This member's active and recently finished jobs, as of the last block that changed them."""
         self.abandoned: dict[Digest, str] = {}
         """Why each job was abandoned: an unexpected error, a rejected model, or the egress policy."""
+        self.rules: dict[Digest, str] = {}
+        """What this member publishes when it leaves an abandoned exact job, if not `FAILED_RULE`."""
         self.is_stale = True
         """Whether a block may have changed a job or the members since the last `read`."""
         self._unread: set[Digest] | None = None
@@ -59,7 +61,7 @@ class OwnJobs:
 
     def forget(self, job_id: Digest) -> None:
         """Drop a job that has ended."""
-        for by_job in (self.views, self.abandoned, self._self_reports):
+        for by_job in (self.views, self.abandoned, self.rules, self._self_reports):
             by_job.pop(job_id, None)
         self.is_stale = True
 
@@ -73,15 +75,15 @@ class OwnJobs:
     def self_reports(self) -> Iterator[Late | Leave]:
         """New `late` reports for abandoned jobs that wait for this member. The others may lack a quorum for them.
 
-        A query cannot continue without this member, so it leaves instead.
+        An exact job cannot continue without this member, so it leaves instead.
         """
         for job_view in self.views.values():
             if not job_view.active or job_view.id not in self.abandoned:
                 continue
             record = job_view.current
             report: Late | Leave
-            if job_view.study is not None:
-                report = Leave(job_view.id, FAILED_RULE)
+            if job_view.exact:
+                report = Leave(job_view.id, self.rules.get(job_view.id, FAILED_RULE))
             elif record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
                 continue
             else:

@@ -29,6 +29,10 @@ from node.ml.ports import LearnerError
 POLL_S = 0.1
 
 
+class StateLostError(LearnerError):
+    """This member's copy of an exact job's state is missing or damaged, as after a restore from a backup."""
+
+
 @dataclass(frozen=True, slots=True)
 class Model:
     """A round's state in memory, with the digest of its file."""
@@ -127,7 +131,7 @@ class Models:
         file = self._services.store.state(algorithm.job.id, training_round)
         if file is None or file_digest(file) != digest:
             why = f"This member has no state of its own that matches the ledger's after round {training_round}."
-            raise LearnerError(why)
+            raise StateLostError(why)
         return Model(digest, algorithm.open(file))
 
     def _open(self, algorithm: Algorithm, first: TrainingRound, digest: Digest, file: bytes) -> Model:

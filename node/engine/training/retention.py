@@ -8,6 +8,7 @@ from pathlib import Path
 from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
+from node.engine.training.access import is_intermediate
 from node.engine.training.files import disk_pause_s
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
@@ -33,6 +34,8 @@ class ModelRetention:
 
     async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
         """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
+        if is_intermediate(job, training_round):
+            raise LearnerError("this job has only one model, which exists once the job is done")
         record = round_record(view(self._state, CONTRACT), job.id, training_round)
         if has_left(job, record, self._org) and not self._store.path(job.id, training_round).exists():
             raise LearnerError(
@@ -79,11 +82,11 @@ class ModelRetention:
                     return
             await asyncio.sleep(disk_pause_s(attempt))
 
-    def ended_queries(self) -> list[JobView]:
-        """The queries that have ended, but still have encrypted files: this member was down at the time."""
+    def ended_exact_jobs(self) -> list[JobView]:
+        """The exact jobs that have ended, but still have encrypted files: this member was down at the time."""
         ids = (id_ for short_id in self._store.jobs_with_inputs() for id_ in full_ids(self._state, short_id))
         jobs = filter(None, (read_job(view(self._state, CONTRACT), id_) for id_ in ids))
-        return [job for job in jobs if job.study is not None and not job.active]
+        return [job for job in jobs if job.exact and not job.active]
 
     async def prune(self, job: JobView, training_round: int) -> None:
         """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""

@@ -21,6 +21,9 @@ from node.core.averaging import (
     AveragingRound,
     BeginWork,
     CancelWork,
+    FetchLeaves,
+    FetchResult,
+    FetchStatistics,
     InputStatus,
     LedgerView,
     MakeModel,
@@ -37,14 +40,16 @@ from node.core.averaging import (
 )
 from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
+from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, LOST_RULE, SUM_RULE
 from node.core.averaging.sum import RuleError
-from node.core.averaging.types import Corrupt
+from node.core.averaging.types import Corrupt, FetchShares
 from node.core.scheduling import Input as ScheduleInput
 from node.core.scheduling import JobFailed, JobSucceeded, ModelHeld
 from node.engine.exchange import Watch
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
 from node.engine.training.isolation import JobTasks
+from node.engine.training.models import StateLostError
 from node.engine.training.report import Report
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
@@ -66,6 +71,12 @@ from node.ml.ports import LearnerError
 
 DETAIL_CHARACTERS_MAX = 200
 
+_RULES: dict[type[Work], str] = {
+    MakeModel: SUM_RULE,
+    **dict.fromkeys((FetchLeaves, FetchResult, FetchShares, FetchStatistics), CORRUPT_RULE),
+}
+"""Why a member leaves an exact job, by the work that failed."""
+
 RoundKey = tuple[Digest, int]
 
 
@@ -86,7 +97,7 @@ class Rounds:
         members: Callable[[], Container[OrgId]],
         submit_call: Callable[[str, bytes], Awaitable[None]],
         notify_scheduler: Callable[[ScheduleInput], None],
-        stay_out: Callable[[JobView, str], None],
+        stay_out: Callable[[JobView, str, str], None],
         on_work_done: Callable[[], None],
         wake: Callable[[], None],
     ) -> None:
@@ -309,10 +320,13 @@ class Rounds:
                 outcome = await self._dispatcher.perform(step, previous)
                 break
             except (LearnerError, RuleError) as error:
-                self._fail_work(step.job, key, step.work, str(error))
+                self._fail_work(step.job, key, step.work, str(error), is_lost=isinstance(error, StateLostError))
                 return
             except OSError as error:
-                if attempt == DISK_ATTEMPTS:
+                if attempt == DISK_ATTEMPTS and step.job.exact and step.job.study is None:
+                    # A failure would end the job for everyone, so it waits as it does for a member that is down.
+                    report.on_data_error(f"disk error: {error}. The job waits until this member can write again.")
+                elif attempt == DISK_ATTEMPTS:
                     self._fail_work(step.job, key, step.work, f"disk error: {error}")
                     if isinstance(step.work, Train | Prepare):
                         return
@@ -332,10 +346,10 @@ class Rounds:
         self._put(key, WorkDone(step.work, outcome))
         self._on_work_done()
 
-    def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str) -> None:
-        if job.study is not None:
-            # The analyst is waiting, and can ask again.
-            self._stay_out(job, reason)
+    def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str, *, is_lost: bool = False) -> None:
+        # An exact job has nobody to do this work instead. If a member cannot prepare, it has a call to say so.
+        if job.study is not None or (job.exact and not isinstance(work, Prepare)):
+            self._stay_out(job, reason, LOST_RULE if is_lost else _RULES.get(type(work), FAILED_RULE))
             return
         self._report.error = reason
         name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()

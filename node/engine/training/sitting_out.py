@@ -6,6 +6,7 @@ committed, or its egress policy forbids a stored one, it contributes nothing unt
 """
 
 import asyncio
+from collections.abc import Container
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
@@ -113,7 +114,12 @@ def why_sitting_out(view: LedgerView, own: OwnInput | None) -> str:
 
 
 def pause_notes(job: JobView) -> tuple[str, ...]:
-    """Explain a round that is paused for members that have committed. It follows from the ledger alone."""
+    """Explain a round that is paused for members that have committed, or a pending stop, from the ledger alone."""
+    if job.active and job.stops_after is not None:
+        return (
+            f"{job.proposer} has stopped this job. It ends with the trees so far after one more sum, which needs every "
+            f"participant. To end it now without a model, {job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+        )
     commitments = () if job.current is None else job.current.commitments
     names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))
     if not names:
@@ -123,6 +129,16 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
         "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
         "another for this round; `lepton status` at that member says what to do. To end the job, "
         f"{job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+    )
+
+
+def offline_notes(job: JobView, online: Container[OrgId]) -> tuple[str, ...]:
+    """Explain that an exact job waits for the participants to which this member has no connection."""
+    if not job.exact or not (names := ", ".join(org for org in job.terms.participants if org not in online)):
+        return ()
+    return (
+        f"No connection to {names}. Every sum of {job.name} needs all participants, so it waits for any that is "
+        f"offline, and then continues. To end it without a model, run: lepton job leave {job.id.hex()[:16]}",
     )
 
 

@@ -60,6 +60,18 @@ class Trainer:
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
         return TrainOutcome(encoded.update.root, encoded.peak_exponent, encoded.clipped, metric)
 
+    async def evaluate_result(self, step: Step) -> None:
+        """Store the metrics of an exact job's last state before the job is done. A failure is only logged."""
+        job, services = step.job, self._services
+        if job.study is not None or (model := self._models.latest.get(job.id)) is None:
+            return
+        try:
+            evaluation = await services.algorithm(job).evaluate(model.state, self._site(step))
+            if evaluation is not None:
+                await asyncio.to_thread(services.store.write_metrics, job.id, step.record.training_round, evaluation)
+        except (LearnerError, OSError) as error:
+            services.log(f"{job.name}: cannot evaluate the final model: {error}")
+
     async def _compute_statistics(self, step: Step) -> TrainOutcome:
         statistics = await asyncio.to_thread(self._services.store.statistics, step.job.id)
         algorithm = self._services.algorithm(step.job)

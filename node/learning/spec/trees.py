@@ -10,6 +10,8 @@ TREES: Final = "trees"
 """The kind of model, and the name of the algorithm that trains it."""
 DEPTH_MAX: Final = 10
 ESTIMATORS_MAX: Final = 10_000
+WORDS_MAX: Final = 1 << 24
+"""The most words in a sum. Every participant holds several copies of them."""
 TREES_NOT_PRIVATE: Final = "trees cannot be differentially private, because they grow from exact sums without noise"
 TREES_NOT_SURVIVAL: Final = "trees cannot predict survival, because the Cox loss compares rows with each other"
 NOT_FOR_TREES: Final = {

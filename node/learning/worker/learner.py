@@ -32,7 +32,7 @@ from node.learning.worker.local_state import read_local, write_local
 from node.learning.worker.messages import FinalReply
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
-from node.ml.ports import DeviceError, LearnerError, PreparedModel, RowScores, Statistics, Trained
+from node.ml.ports import DeviceError, Histograms, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
@@ -218,6 +218,16 @@ class ProcessLearner:
         await self._log(job, reply.notes)
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
 
+    async def histograms(
+        self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
+    ) -> Histograms:
+        request = {"do": "histograms", "split_key": self._split_key, "evaluates": evaluates}
+        reply, (words,) = await self.call(job, request, [preprocessing, state], messages.HistogramsReply, data=data)
+        if reply.metrics is None:
+            return Histograms(words)
+        recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
+        return Histograms(words, output_checks.checked_evaluation(recipe, reply.metrics))
+
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
         request = {"do": "evaluate", "split_key": self._split_key}
         parts, local = [preprocessing, parameters], await self._local(job)
@@ -372,7 +382,7 @@ class ProcessLearner:
 def _stage(request: Mapping[str, Any]) -> str:
     if request["do"] == "train":
         return f"round {request['training_round']}"
-    return SETUP if request["do"] in (*_LEDGER_RECIPE_REQUESTS, "load") else "final"
+    return SETUP if request["do"] in (*_LEDGER_RECIPE_REQUESTS, "load", "histograms") else "final"
 
 
 class _Process:

@@ -154,6 +154,14 @@ class TrainReply(StrictModel):
     added = ("notes", "warnings", "device")
 
 
+class HistogramsReply(StrictModel):
+    """Reply to `histograms`. The body is the contribution's words."""
+
+    kind: Literal["done"]
+    parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX, multiple_of=4)]]
+    metrics: EvaluationMessage | None
+
+
 class LoadReply(StrictModel):
     """Reply to `load` or `finish`."""
 
@@ -206,6 +214,7 @@ FinalReply = TypeVar(
     StartReply,
     LoadReply,
     TrainReply,
+    HistogramsReply,
     EvaluateReply,
     ScoresReply,
     JsonReply,

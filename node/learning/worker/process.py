@@ -47,6 +47,7 @@ from node.learning.worker import scripts
 from node.learning.worker.launch import MEMORY_ADVICE, WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, RANKS_LINE, EvaluationMessage
 from node.learning.worker.ranks import Ranks, use_own_gpu
+from node.learning.worker.trees import TreeRows
 from node.ml.ports import DeviceError, LearnerError
 from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
@@ -81,6 +82,7 @@ class Worker:
         self._dataset: _Dataset | None = None
         self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
+        self._trees: tuple[tuple[bytes, _FileVersion], TreeRows] | None = None
 
     def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
         """Handle one request."""
@@ -104,6 +106,16 @@ class Worker:
                     self._reply({"kind": "done", **devices}, [])
                 case "start":
                     self._reply({"kind": "done"}, [build_start_file(JobSpec.parse(parts[0]).recipe, header["version"])])
+                case "load" if _is_trees(parts[0]):
+                    self._tree_rows(header, parts[0])
+                    self._reply({"kind": "done"}, [])
+                case "histograms":
+                    rows = self._tree_rows(header, parts[0])
+                    words = rows.histograms(parts[1])
+                    metrics = rows.metrics_so_far(parts[1]) if header["evaluates"] else None
+                    self._reply({"kind": "done", "metrics": metrics}, [words])
+                case "evaluate" if _is_trees(parts[0]):
+                    self._reply({"kind": "done", "metrics": self._tree_rows(header, parts[0]).metrics_of(parts[1])}, [])
                 case "load":
                     self._load_on_all_ranks(header, parts[0])
                     self._reply({"kind": "done"}, [])
@@ -251,6 +263,14 @@ class Worker:
             self._dataset = _Dataset(key, preprocessing, *training_data(preprocessing, rows), held_out)
         return self._dataset
 
+    def _tree_rows(self, header: dict[str, Any], preprocessing_json: bytes) -> TreeRows:
+        """Like `_dataset_for`, for a tree job."""
+        key = (preprocessing_json, _version_of(data := Path(header["data"])))
+        if self._trees is None or self._trees[0] != key:
+            self._trees = self._loaded = None  # free the old rows first
+            self._trees = (key, TreeRows(read_preprocessing(preprocessing_json), data, _split_key(header)))
+        return self._trees[1]
+
     def _load(self, recipe: Recipe, data: Path) -> Rows:
         """Read the rows unless they are cached: a program's `load_data` may take minutes."""
         key = (recipe, _version_of(data))
@@ -268,6 +288,10 @@ def _version_of(data: Path) -> _FileVersion:
     except OSError as error:
         raise LearnerError(f"Cannot read {data}: {error.strerror}.") from error
     return str(data), stat.st_size, stat.st_mtime_ns
+
+
+def _is_trees(preprocessing_json: bytes) -> bool:
+    return JobSpec.within(preprocessing_json).is_trees
 
 
 def _split_key(header: dict[str, Any]) -> bytes:

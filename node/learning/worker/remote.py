@@ -189,7 +189,9 @@ class RemoteWorker:
             return reply.reason
         if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(call.parts[-1]):
             raise FrameError("The Dask worker returned a model of another size than the base model.")
-        if isinstance(reply, messages.LoadReply | messages.TrainReply | messages.EvaluateReply):
+        if isinstance(
+            reply, messages.LoadReply | messages.TrainReply | messages.HistogramsReply | messages.EvaluateReply
+        ):
             self._loaded = (call.parts[0], call.data)
         return reply, cut_body(reply.parts, body)
 

@@ -78,7 +78,8 @@ class FedAvg(Algorithm):
         return State(parameters, state.header, state.preprocessing)
 
     def check_terms(self) -> None:
-        """Every term that the ledger accepts applies to FedAvg."""
+        if self.job.exact:
+            raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
 
     def layout(self, state: State) -> Layout:
         buffers = self._buffers(state.preprocessing)

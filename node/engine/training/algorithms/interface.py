@@ -177,7 +177,7 @@ class Algorithm(ABC):
         return False
 
     async def evaluate(self, state: State, site: Site) -> Evaluation | None:
-        """The final state's metrics, if the job has an evaluation round."""
+        """The final state's metrics, if the job has an evaluation round or is exact."""
         return None
 
     @property

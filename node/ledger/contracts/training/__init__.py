@@ -27,6 +27,7 @@ key                          value
 ``terms/<job>``              `NamedTerms`; only for jobs from `propose-job`
 ``spent-rounds/<job>``       `SpentRounds`; only for private jobs, from protocol version 3
 ``finished/<job>``           `Finished`; only for exact jobs that members end with `finish`
+``stopping/<job>``           `Stopping`; only for exact jobs that their proposer has stopped
 ``query/<job>``              `QueryApprovals`; only for queries
 ``asked/<org>``              `OpenQueries` of this analyst
 ``listed/all/...``           jobs except queries, newest first: `Context.enlist`

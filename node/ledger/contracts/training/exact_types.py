@@ -48,6 +48,13 @@ class Finished:
 
 
 @dataclass(frozen=True, slots=True)
+class Stopping:
+    """The proposer has stopped an exact job, which its members should `finish` in this round or as soon as they can."""
+
+    training_round: int
+
+
+@dataclass(frozen=True, slots=True)
 class QueryApprovals:
     """The approvals that a query accepts: the data with which the owners approved its study."""
 

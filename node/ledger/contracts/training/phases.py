@@ -26,7 +26,7 @@ from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.ledger.contracts.contract import Context
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.data_rights import leave_out
-from node.ledger.contracts.training.exact_types import Finished
+from node.ledger.contracts.training.exact_types import Finished, Stopping
 from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
 from node.ledger.contracts.training.open_round import (
     OpenRound,
@@ -49,6 +49,7 @@ from node.ledger.contracts.training.store import (
     job_key,
     leaf_values_max,
     round_key,
+    stopping_key,
 )
 from node.ledger.contracts.training.types import (
     EXPONENT_MAX,
@@ -72,6 +73,7 @@ from node.ledger.contracts.training.waiting import fail_if_result_is_lost, fail_
 from node.ledger.contracts.training.weights import relieve, without
 
 ENDINGS_DIFFER = "the members disagree on whether and how the job ends"
+STOPPED = "stopped by its proposer"
 
 
 def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponent: int | None = None) -> None:
@@ -389,6 +391,9 @@ def close_round(open_: OpenRound, model: Digest, next_exponent: int) -> None:
     emit(open_.context, "closed", open_.id, number, model.hex())
     if finished is not None or (number == open_.terms.rounds and not is_evaluated(open_.context, open_.id)):
         open_.job = mark_done(open_.context, open_.id, open_.terms, open_.job, number)
+        stopping = None if finished is None else open_.context.load(Stopping, stopping_key(open_.id))
+        if stopping is not None and stopping.training_round <= number:
+            open_.job = replace(open_.job, reason=STOPPED)
         open_.save()
         return
     open_.save()

@@ -9,9 +9,10 @@ from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.exact_types import Finish
+from node.ledger.contracts.training.exact_types import Finish, Stopping
 from node.ledger.contracts.training.open_round import OpenRound, awaited_in, load_open, load_reported
 from node.ledger.contracts.training.phases import (
+    STOPPED,
     close_round,
     drop,
     exponent_after,
@@ -29,6 +30,7 @@ from node.ledger.contracts.training.store import (
     emit,
     is_query,
     proposed_key,
+    stopping_key,
     training_round,
 )
 from node.ledger.contracts.training.types import (
@@ -58,22 +60,30 @@ from node.ledger.contracts.training.types import (
 from node.ledger.contracts.training.verified_reduction import assign_signers, sign
 
 _RULE = re.compile("[a-z-]{0,40}")
-"""The reason for leaving an exact job. It has no room for a count or a value."""
+"""The reason for leaving a query. It has no room for a count or a value."""
 
 
 def stop(context: Context, call: Stop) -> None:
-    """End a job as its proposer. The best model so far is its result."""
+    """End a job as its proposer. The best model so far is its result.
+
+    An exact job ends after its next round, which needs every participant. A second call ends it without a result.
+    """
     proposed = context.load(Proposed, proposed_key(call.job))
     open_ = load_open(context, call.job)
     if proposed is None or context.org != proposed.proposer:
         raise Rejected("not-proposer", "only the member that proposed the job stops it")
     if is_query(context, call.job):
         raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
-    if open_.round.training_round > 1:
+    if open_.round.training_round <= 1:
+        open_.fail(f"{STOPPED} before any training round was done")
+    elif not open_.is_exact:
         open_.end()
-        open_.job = replace(open_.job, reason="stopped by its proposer")
+        open_.job = replace(open_.job, reason=STOPPED)
+    elif context.load(Stopping, stopping_key(call.job)) is None:
+        # Only its members can turn a state into a result. Some of them may have computed this round's state already.
+        context.store(stopping_key(call.job), Stopping(open_.round.training_round + 1))
     else:
-        open_.fail("stopped by its proposer before any training round was done")
+        open_.fail(f"{STOPPED}, who did not wait for a model")
     open_.save()
 
 
@@ -118,11 +128,17 @@ def _require_droppable(open_: OpenRound) -> None:
 
 
 def _leave_exact(open_: OpenRound, rule: str) -> None:
-    if not _RULE.fullmatch(rule):
+    if is_query(open_.context, open_.id) and not _RULE.fullmatch(rule):
         raise Rejected("bad-reason", "name only the rule, in at most 40 characters of a-z and '-'")
+    _require_reason(rule)
     open_.exclude(open_.context.org, rule)
     open_.fail(f"{open_.context.org} left: {rule}".removesuffix(": "))
     open_.save()
+
+
+def _require_reason(why: str) -> None:
+    if not is_text(why, REASON_CHARACTERS_MAX):
+        raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
 
 
 def _has_departed(open_: OpenRound, member: OrgId) -> bool:
@@ -142,8 +158,7 @@ def leave(context: Context, call: Leave) -> None:
     if open_.is_exact:
         _leave_exact(open_, call.why)
         return
-    if not is_text(call.why, REASON_CHARACTERS_MAX):
-        raise Rejected("bad-reason", f"give the reason in at most {REASON_CHARACTERS_MAX} printable characters")
+    _require_reason(call.why)
     reason = f"it left: {call.why}" if call.why else "it left"
     if open_.protection.waits:
         remove_for_good(open_, context.org, reason)

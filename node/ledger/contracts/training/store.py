@@ -17,6 +17,7 @@ from node.ledger.contracts.training.exact_types import (
     OpenQueries,
     OpenQuery,
     QueryApprovals,
+    Stopping,
 )
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
@@ -101,6 +102,8 @@ class JobView:
     """What the last state of an exact job holds; None until the job is done."""
     expected: tuple[Approval, ...] = ()
     """The approvals that a query accepts, one per participant."""
+    stops_after: int | None = None
+    """The round with which an exact job should end, because its proposer has stopped it."""
 
     @property
     def exact(self) -> bool:
@@ -191,7 +194,9 @@ class JobView:
 
     @property
     def result(self) -> Version | None:
-        """The best model, or the last one if no member has reported metrics."""
+        """The best model, or the last one if no member has reported metrics. An exact job has none until it is done."""
+        if self.exact and self.state is not JobState.DONE:
+            return None
         if self.best is not None or self.model is None:
             return self.best
         return Version(self.training_round if self.state is JobState.DONE else self.training_round - 1, self.model)
@@ -314,6 +319,7 @@ def metrics_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
 def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobView:
     early = view.load(EarlyCommits, early_key(id_))
     options = options_of(view, id_)
+    stopping = view.load(Stopping, stopping_key(id_)) if options.exact and options.study is None else None
     return JobView(
         id=id_,
         name=proposed.terms.name,
@@ -347,6 +353,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         proposed_ms=proposed.time_ms,
         ending=_ending(view, id_) if options.exact and record.state is JobState.DONE else None,
         expected=() if options.study is None else expected_approvals(view, id_),
+        stops_after=None if stopping is None else stopping.training_round,
     )
 
 
@@ -490,6 +497,11 @@ def named_terms_key(id_: Digest) -> str:
 def spent_rounds_key(id_: Digest) -> str:
     """The key of a private job's `SpentRounds`."""
     return f"spent-rounds/{id_.hex()}"
+
+
+def stopping_key(id_: Digest) -> str:
+    """The key of an exact job's `Stopping`."""
+    return f"stopping/{id_.hex()}"
 
 
 def finished_key(id_: Digest) -> str:

@@ -1,0 +1,57 @@
+"""A tree job's rows in its worker: their histograms, and metrics on the held-out ones."""
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from node.learning.data.table import Floats
+from node.learning.evaluation.metrics import evaluate, evaluate_classes, evaluate_numbers
+from node.learning.spec.columns import Numeric
+from node.learning.spec.forest_codec import forest_of
+from node.learning.spec.preprocessing import Preprocessing
+from node.learning.trees.prediction import margins, predictions
+from node.learning.trees.site import Site
+from node.learning.trees.table import open_table
+
+
+class TreeRows:
+    """Methods raise `LearnerError`. Metrics are the fields of an `Evaluation`, or None without held-out rows."""
+
+    def __init__(self, preprocessing: Preprocessing, data: Path, split_key: bytes) -> None:
+        self._preprocessing = preprocessing
+        self._table = open_table(preprocessing.recipe, data, split_key)
+        self._site = Site(preprocessing, self._table)
+
+    def histograms(self, state: bytes) -> bytes:
+        """The contribution to the next sum, as little-endian int32."""
+        return self._site.contribute(state).astype("<i4", copy=False).tobytes()
+
+    def metrics_so_far(self, state: bytes) -> dict[str, Any] | None:
+        """The metrics of a state's finished trees, from cached margins."""
+        return self._metrics(self._site.held_out_outputs(state)) if self._holds_out else None
+
+    def metrics_of(self, parameters: bytes) -> dict[str, Any] | None:
+        """The metrics of an encoded forest."""
+        if not self._holds_out:
+            return None
+        forest, first = forest_of(self._preprocessing, parameters), self._table.training
+        outputs = np.empty((self._table.count - first, len(forest.base)))
+        for rows, matrix in self._table.blocks(forest.features):
+            if rows.start >= first:
+                outputs[rows.start - first : rows.stop - first] = predictions(forest, margins(forest, matrix))
+        return self._metrics(outputs)
+
+    @property
+    def _holds_out(self) -> bool:
+        return self._table.training < self._table.count
+
+    def _metrics(self, outputs: Floats) -> dict[str, Any]:
+        recipe, labels = self._preprocessing.recipe, self._table.labels[self._table.training :]
+        outputs = outputs.reshape(len(labels), -1)
+        if isinstance(recipe.label, Numeric):
+            return asdict(evaluate_numbers(labels, outputs[:, 0]))
+        if not recipe.classes:
+            return asdict(evaluate(labels, outputs[:, 0]))
+        return asdict(evaluate_classes(labels, outputs if outputs.shape[1] > 1 else np.hstack([1 - outputs, outputs])))
