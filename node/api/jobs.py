@@ -353,7 +353,10 @@ class Jobs:
         return await session.submit("training", "start", training.Start(parse_digest(details["id"], "job")))
 
     async def stop(self, job: str) -> Outcome:
-        """Stop a running job that this member proposed. Its result is the best model so far."""
+        """Stop a running job that this member proposed. Its result is the best model so far.
+
+        A tree job ends after one more sum of all participants, or without a model if it is stopped again.
+        """
         return await self._session.submit("training", "stop", training.Stop(await self._session.find("job", job)))
 
     async def leave(self, job: str, why: str = "") -> Outcome:

@@ -259,12 +259,25 @@ def start(context: typer.Context, job: JobId, json: Json = False) -> None:
 def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Stop a running job that you proposed.
 
-    The best model so far becomes the final model.
+    The best model so far becomes the final model. Trees need one more sum of all participants for that. If one is
+    offline, a second `stop` ends the job without a model.
 
     Example: lepton job stop 3f9a
     """
-    done = f"Stopped job {job[:16]}. To see its result, run: lepton job show {job[:16]}"
-    publish(context.obj, lambda member: member.jobs.stop(job), json=json, done=done)
+    is_pending = False
+
+    async def stop_job(member: Member) -> Outcome:
+        nonlocal is_pending
+        outcome = await member.jobs.stop(job)
+        is_pending = (await member.jobs.get(job))["state"] == "training"
+        return outcome
+
+    def done(_: Outcome) -> str:
+        if is_pending:
+            return f"Job {job[:16]} stops after its next sum. To wait for its model, run: lepton job watch {job[:16]}"
+        return f"Stopped job {job[:16]}. To see its result, run: lepton job show {job[:16]}"
+
+    publish(context.obj, stop_job, json=json, done=done)
 
 
 @commands.command()
@@ -279,7 +292,7 @@ def leave(
     """Leave a running job.
 
     Your data is no longer used, but your earlier updates remain in the model. The job continues if enough participants
-    are left.
+    are left. A tree job needs them all, so it fails without a model.
 
     Example: lepton job leave 3f9a --why "the study is over"
     """

@@ -56,10 +56,8 @@ def tree_rows(seed: int, count: int = 200) -> str:
     for _ in range(count):
         x, z, city = rng.normal(), rng.normal(), rng.choice(["oslo", "rome", "lima"])
         delay = 2 * x + z * (city == "rome") + rng.normal(0, 0.5)
-        labels = (
-            f"{int(delay > 0)},{delay:.3f},{'abc'[int(delay > -1) + int(delay > 1)]},{'yes' if delay > 0 else 'no'}"
-        )
-        lines.append(f"{x:.3f},{z:.3f},{city},{labels}\n")
+        grade, verdict = "abc"[int(delay > -1) + int(delay > 1)], "yes" if delay > 0 else "no"
+        lines.append(f"{x:.3f},{z:.3f},{city},{int(delay > 0)},{delay:.3f},{grade},{verdict}\n")
     return "".join(lines)
 
 

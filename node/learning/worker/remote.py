@@ -25,6 +25,7 @@ from node.programs.quota import QUOTA_MB
 HOST_MODULE: Final = "node.learning.worker.host"
 PIECE_BYTES: Final = 4 << 20
 _SHUT_DOWN: Final = "The job's training process was shut down."
+_LOADS_DATA: Final = (messages.LoadReply, messages.TrainReply, messages.HistogramsReply, messages.EvaluateReply)
 
 
 class Link(Protocol):
@@ -189,9 +190,7 @@ class RemoteWorker:
             return reply.reason
         if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(call.parts[-1]):
             raise FrameError("The Dask worker returned a model of another size than the base model.")
-        if isinstance(
-            reply, messages.LoadReply | messages.TrainReply | messages.HistogramsReply | messages.EvaluateReply
-        ):
+        if isinstance(reply, _LOADS_DATA):
             self._loaded = (call.parts[0], call.data)
         return reply, cut_body(reply.parts, body)
 

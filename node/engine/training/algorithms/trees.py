@@ -112,10 +112,8 @@ class Trees(Algorithm):
             histograms = await _retrying(
                 site, partial(self.learner.histograms, job, state.preprocessing, data, body, evaluates=evaluates)
             )
-        if len(histograms.words) != 4 * self.job.length:
-            raise LearnerError(
-                f"The training process returned {len(histograms.words) // 4} values, but the job sums {self.job.length}."
-            )
+        if (length := len(histograms.words) // 4) != self.job.length:
+            raise LearnerError(f"The training process returned {length} values, but the job sums {self.job.length}.")
         await site.record_boosting(progress, histograms.evaluation)
         return Integers(np.frombuffer(histograms.words, "<i4"))
 

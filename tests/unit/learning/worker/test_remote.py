@@ -2,14 +2,21 @@
 
 import asyncio
 import json
+from functools import partial
 
 import pytest
+from node.learning.trees.boosting import Boosting
+from node.learning.trees.site import Site
 
+from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.trees.table import open_table
 from node.learning.worker.host import Host
 from node.learning.worker.launch import Launch
+from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import StatisticsReply
 from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.ml.ports import LearnerError
+from tests.tools.tree_jobs import HEADER, tree_recipe, tree_rows
 
 
 class Link:
@@ -22,15 +29,17 @@ class Link:
     async def send(self, *frames):
         for header, parts in frames:
             if self.host is None:
-                self.host = Host(self.folder, 1, header, "", lambda reply, _: self.replies.put_nowait(reply))
+                self.host = Host(self.folder, 1, header, "", lambda *reply: self.replies.put_nowait(reply))
             else:
                 await self.host._handle(header, parts)
 
     async def receive(self):
-        return json.dumps({**await self.replies.get(), "parts": []}).encode(), b""
+        header, parts = await self.replies.get()
+        return json.dumps({**header, "parts": list(map(len, parts))}).encode(), b"".join(parts)
 
     async def stop(self):
         self.is_stopped = True
+        await self.host._learner.close_all()
 
 
 async def test_a_host_that_cannot_store_the_data_is_stopped_and_replaced(tmp_path):
@@ -47,3 +56,23 @@ async def test_a_host_that_cannot_store_the_data_is_stopped_and_replaced(tmp_pat
         await worker.call({"do": "statistics"}, [b"{}"], StatisticsReply, print, data)
 
     assert [link.is_stopped for link in links] == [True, True]
+
+
+@pytest.mark.slow
+async def test_a_host_computes_the_same_histograms_and_keeps_its_rows_loaded(tmp_path):
+    data, job, recipe = tmp_path / "rows.csv", bytes(32), json.dumps(tree_recipe()).encode()
+    data.write_text(HEADER + tree_rows(0))
+    learner = ProcessLearner("m1", remote=partial(RemoteWorker, lambda: Link(tmp_path / "host"), HostSettings()))
+    try:
+        blob = (await learner.statistics(job, recipe, data)).blob
+        encoded = (await learner.prepare(job, recipe, {"m1": blob})).preprocessing
+        preprocessing = read_preprocessing(encoded)
+        state = Boosting(preprocessing, None).initial()
+
+        histograms = await learner.histograms(job, encoded, data, state, evaluates=False)
+
+        site = Site(preprocessing, open_table(preprocessing.recipe, data, b""))
+        assert histograms.words == site.contribute(state).tobytes()
+        assert learner._processes[job].has_loaded(encoded, data)
+    finally:
+        await learner.close_all()

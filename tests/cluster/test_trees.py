@@ -1,0 +1,63 @@
+"""A tree job on four real daemons, one of which is killed in mid-round.
+
+The test holds the round open by suspending a worker, so it does not depend on the machine's speed.
+"""
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+
+from node.api import Member
+from node.app.folder.settings import Folder
+from node.base.types import Digest
+from node.learning.spec.modelfile import open_forest, open_model
+from node.ledger.contracts.training import JobState, Phase
+from tests.cluster.test_secure import ORGS, STRAGGLER, VICTIM, WITNESS, site, until, workers_suspended
+from tests.tools.tree_jobs import HEADER, trained_locally, tree_job, tree_rows
+
+__all__ = ["site"]
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+ROUNDS = 40
+
+
+def awaits_only_the_straggler(job):
+    committed = {commitment.org for commitment in job.current.commitments}
+    return job.phase is Phase.COMMITTING and set(ORGS) - committed == {STRAGGLER}
+
+
+async def test_a_daemon_that_is_killed_in_mid_round_does_not_change_the_trees(site, tools):
+    await site.start()
+    files, job_file = [site.folder(org) / "rows.csv" for org in ORGS], site.root / "job.json"
+    job_file.write_text(json.dumps(tree_job(rounds=ROUNDS, held_out=False)))
+    async with Member(site.folder(WITNESS)) as member:
+        id_ = Digest((await member.jobs.propose(job_file)).transaction)
+    await site.same_head()
+    for seed, (org, file) in enumerate(zip(ORGS, files, strict=True)):
+        file.write_text(HEADER + tree_rows(seed))
+        async with Member(site.folder(org)) as member:
+            await member.jobs.approve(id_.hex(), file)
+
+    await until(site, id_, lambda job: job.training_round >= 10, "the first trees")
+    with workers_suspended(site, STRAGGLER):
+        before = await until(site, id_, awaits_only_the_straggler, "three masked histograms")
+        site.kill(VICTIM)
+    await until(site, id_, lambda job: job.phase is Phase.REDUCING, "the exchange of leaves and shares")
+    site.launch(VICTIM)
+    done = await until(site, id_, lambda job: not job.active, "the job to end")
+
+    assert (done.state, done.aggregation.secure) == (JobState.DONE, True)
+    assert set(before.current.commitments) < set(site.training_round(WITNESS, id_, before.training_round).commitments)
+    await site.same_head()
+    models = set()
+    for org in ORGS:
+        async with site.client(org) as client:
+            models.add(await asyncio.to_thread(Path((await client.jobs(id_))[0]["model_path"]).read_bytes))
+    (model,) = models
+    assert open_forest(model)[1].rounds == ROUNDS
+    assert open_model(model)[1] == trained_locally(model, files)
+    inputs = [Folder(site.folder(org)).inputs for org in ORGS]
+    tools.wait_for(lambda: not any(any(folder.iterdir()) for folder in inputs), "the states to be deleted")

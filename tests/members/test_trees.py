@@ -1,0 +1,58 @@
+"""Whole members approve and run tree jobs with real workers, or refuse them."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from node.api import DaemonRefused
+from node.base.codec import encode
+from node.learning.spec.modelfile import open_model
+from node.ledger.contracts.training import Aggregation, JobTerms, exact_options
+from tests.tools.proposals import proposal
+from tests.tools.tree_jobs import trained_locally, tree_job, tree_members, tree_recipe
+
+pytestmark = pytest.mark.slow
+
+MASKED = exact_options(3).aggregation
+RECIPE = tree_recipe(n_estimators=4)
+MODIFIED = [
+    ("need an exact job", RECIPE, 100, MASKED, {}),
+    ("need an exact job", RECIPE, 100, Aggregation(), {}),
+    ("allow only 3", RECIPE, 3, MASKED, {"exact": True}),
+    ("privacy settings", {**RECIPE, "privacy": {"epsilon": 1}}, 100, MASKED, {"exact": True}),
+    ("claims differential privacy", RECIPE, 100, MASKED, {"privacy_cost": 1_000}),
+    ("Invalid recipe", {**RECIPE, "algorithm": "fedavg"}, 100, MASKED, {}),
+]
+
+
+async def test_members_refuse_tree_jobs_from_a_modified_client(tmp_path):
+    async with tree_members(tmp_path) as network:
+        for message, recipe, rounds, aggregation, options in MODIFIED:
+            terms = JobTerms("trees", "tests", (), rounds, 3, json.dumps(recipe).encode())
+            method, payload = proposal(terms, aggregation, **options)
+            record = await network.cluster["m1"].submit("training", method, encode(payload))
+            await network.cluster.until_height(record.height)
+
+            with pytest.raises(DaemonRefused, match=message):
+                await network.clients["m2"].jobs.approve(record.receipt.transaction.hex(), network.files["m2"])
+
+
+async def test_an_operator_can_refuse_all_trees(tmp_path):
+    async with tree_members(tmp_path, 1, settings={"egress": {"allow_trees": False}}) as network:
+        id_ = await network.propose(tree_job())
+
+        with pytest.raises(DaemonRefused, match=r"egress\.allow_trees is false"):
+            await network.approve(id_)
+
+
+async def test_a_job_and_its_continuation_run_in_one_process_despite_several_workers(tmp_path):
+    async with tree_members(tmp_path, 2, settings={"learning": {"workers": 2}}) as network:
+        first = await network.run(tree_job(rounds=3, held_out=False))
+        outcome = await network.clients["m1"].jobs.continue_from(first["id"], rounds=2)
+        await network.cluster.until_height(outcome.height)
+        await network.approve(outcome.transaction.hex())
+        second = await network.ended(outcome.transaction.hex())
+
+        start, model = (Path(job["model_path"]).read_bytes() for job in (first, second))  # noqa: ASYNC240
+        assert open_model(model)[1] == trained_locally(model, list(network.files.values()), start)
