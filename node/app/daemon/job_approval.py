@@ -20,7 +20,7 @@ from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
-from node.engine.training.sitting_out import pause_notes
+from node.engine.training.sitting_out import leave_notes, pause_notes
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import delta_warnings
@@ -132,8 +132,8 @@ class Approvals:
         return PreparedApproval(Approve(job.id, selection.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """Return the data notes and why the job is paused or, before an approval, what speaks against it."""
-        return (*self._data_notes(job), *pause_notes(job))
+        """Return the data notes and why the job is paused or has failed or, before an approval, what speaks against it."""
+        return (*self._data_notes(job), *pause_notes(job), *leave_notes(job))
 
     def _data_notes(self, job: JobView) -> tuple[str, ...]:
         approved = next((approval.data for approval in job.approvals if approval.org == self._org), None)

@@ -60,7 +60,7 @@ FAILED_RULE = "computation-failed"
 LOST_RULE = "input-lost"
 EGRESS_RULE = "egress-policy"
 PERMISSION_RULE = "data-permission-ended"
-SUM_RULE = "invalid-sum"
+SUM_RULE = "unusable-sum"
 CORRUPT_RULE = "received-corrupt-data"
 """The reasons for leaving an exact job, besides a `Veto`."""
 

@@ -7,9 +7,11 @@ committed, or its egress policy forbids a stored one, it contributes nothing unt
 
 import asyncio
 from collections.abc import Container
+from typing import Final
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
+from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, FAILED_RULE, LOST_RULE, PERMISSION_RULE, SUM_RULE
 from node.core.averaging.sum import RuleError, Total
 from node.engine.training.files import input_name
 from node.engine.training.models import Models
@@ -20,6 +22,15 @@ from node.engine.training.step import Services, Step, root_of
 from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import JobView, Phase
 from node.ml.ports import LearnerError
+
+_CAUSES: Final = {
+    FAILED_RULE: "it could not read its data or compute its histograms",
+    LOST_RULE: "it lost its files of this job, as after a restore from a backup",
+    EGRESS_RULE: "its egress policy no longer allows the job",
+    PERMISSION_RULE: "it may no longer use its data",
+    SUM_RULE: "no tree can be grown from the sum: the rows are too few, or a member sent false histograms",
+    CORRUPT_RULE: "another member sent it data that does not match the ledger",
+}
 
 
 class InputChecker:
@@ -129,6 +140,15 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
         "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
         "another for this round; `lepton status` at that member says what to do. To end the job, "
         f"{job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+    )
+
+
+def leave_notes(job: JobView) -> tuple[str, ...]:
+    """Explain why a member's daemon left an exact job. It publishes only a rule, because an error may quote rows."""
+    return tuple(
+        f"{left.org} left because {_CAUSES[left.why]}. For details, see `lepton status` or the daemon's log there."
+        for left in job.left_out
+        if job.exact and left.why in _CAUSES
     )
 
 

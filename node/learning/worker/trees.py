@@ -9,8 +9,10 @@ import numpy as np
 from node.learning.data.table import Floats
 from node.learning.evaluation.metrics import evaluate, evaluate_classes, evaluate_numbers
 from node.learning.spec.columns import Numeric
+from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import forest_of
 from node.learning.spec.preprocessing import Preprocessing
+from node.learning.trees.objectives import objective_of
 from node.learning.trees.prediction import margins, predictions
 from node.learning.trees.site import Site
 from node.learning.trees.table import open_table
@@ -30,7 +32,10 @@ class TreeRows:
 
     def metrics_so_far(self, state: bytes) -> dict[str, Any] | None:
         """The metrics of a state's finished trees, from cached margins."""
-        return self._metrics(self._site.held_out_outputs(state)) if self._holds_out else None
+        if not self._holds_out:
+            return None
+        link = Forest(objective_of(self._preprocessing.recipe), (), (), ())
+        return self._metrics(predictions(link, self._site.held_out_outputs(state)))
 
     def metrics_of(self, parameters: bytes) -> dict[str, Any] | None:
         """The metrics of an encoded forest."""
@@ -49,7 +54,6 @@ class TreeRows:
 
     def _metrics(self, outputs: Floats) -> dict[str, Any]:
         recipe, labels = self._preprocessing.recipe, self._table.labels[self._table.training :]
-        outputs = outputs.reshape(len(labels), -1)
         if isinstance(recipe.label, Numeric):
             return asdict(evaluate_numbers(labels, outputs[:, 0]))
         if not recipe.classes:

@@ -8,6 +8,7 @@ the others contribute. So:
 - Nobody is dropped, and no range is reassigned: the job waits for a missing member. A member that leaves ends it.
 - Sums are masked if the job has enough participants for that. Every leaf has random padding, which salts a sum's root.
 - Members publish no metrics, and there is no evaluation round. They end the job early with `finish`.
+- `stop` only asks the members to finish after the next round, because the ledger cannot turn a state into a result.
 """
 
 from dataclasses import replace

@@ -400,4 +400,4 @@ async def test_a_peer_that_contributes_noise_never_crashes_or_stalls_the_others(
         world.approve()
         await world.until_done()
 
-        assert world.job.state is JobState.DONE or world.job.reason.endswith("left: invalid-sum")
+        assert world.job.state is JobState.DONE or world.job.reason.endswith("left: unusable-sum")
