@@ -28,7 +28,7 @@ def proposal(
     """The method and payload of a client's proposal at this protocol version. `options` are fields of `JobOptions`."""
     if protocol == 1:
         assert aggregation == PLAIN, "protocol version 1 has no aggregation terms"
-    if aggregation.bits == PLAIN.bits and not aggregation.secure:
+    if aggregation.bits == PLAIN.bits and not aggregation.secure and not options.get("exact"):
         aggregation = replace(aggregation, bits=24)
     chosen = JobOptions(aggregation, **{"leaf_values_max": LEAF_VALUES_MAX, **options})
     if protocol >= 3:
