@@ -15,8 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from node.learning.trees.boosting import sums_max
-from node.learning.trees.local import train_locally
 
 from node.api import Member
 from node.base.types import OrgId
@@ -25,6 +23,8 @@ from node.learning.spec.forest_codec import encode_forest, forest_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.trees.boosting import sums_max
+from node.learning.trees.local import train_locally
 from node.learning.trees.table import open_table
 from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner

@@ -48,7 +48,7 @@ from node.ledger.contracts.training.types import (
 from node.ledger.protocol import LATEST
 
 CONTRACT = "training"
-_CHANGING = tuple(f"{CONTRACT}/{kind}/".encode() for kind in ("job", "round", "early"))
+_CHANGING = tuple(f"{CONTRACT}/{kind}/".encode() for kind in ("job", "round", "early", "stopping"))
 
 
 @dataclass(frozen=True, slots=True)

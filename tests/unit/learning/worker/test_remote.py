@@ -5,10 +5,10 @@ import json
 from functools import partial
 
 import pytest
-from node.learning.trees.boosting import Boosting
-from node.learning.trees.site import Site
 
 from node.learning.spec.preprocessing import read_preprocessing
+from node.learning.trees.boosting import Boosting
+from node.learning.trees.site import Site
 from node.learning.trees.table import open_table
 from node.learning.worker.host import Host
 from node.learning.worker.launch import Launch
