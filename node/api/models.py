@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from node.api.approved_rows import approved_data_of, approved_rows
 from node.api.errors import InvalidArgument
@@ -30,9 +30,13 @@ from node.learning.worker.local_state import local_beside, missed_rounds
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.programs.output import printable
 
+if TYPE_CHECKING:
+    import pyarrow
+
 FLOAT32_BYTES = 4
 LEARNING_RATE_MAX = 100
 STATE_DICT_SUFFIXES = (".pt", ".pth", ".safetensors")
+XGBOOST_SUFFIX = ".json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +107,8 @@ class Models:
     """Trained models.
 
     `3f9a` names the result of the job with that id prefix, and `3f9a/7` its model from round 7. `show`, `predict`,
-    `evaluate` and `export` also accept the path of a model file. Methods raise `InvalidArgument` if the model can't be
-    found or read.
+    `evaluate`, `export` and `features` also accept the path of a model file. Methods raise `InvalidArgument` if the
+    model can't be found or read.
 
     Example::
 
@@ -259,19 +263,29 @@ class Models:
             return await run_in_thread(lambda: run_finetuning(source, split))
 
     async def export(self, model: Path | str, out: Path | str, *, data: Path | str | None = None) -> None:
-        """Export a model as a PyTorch state dict, or to ONNX with its preprocessing.
+        """Export a model to ONNX with its preprocessing, as a PyTorch state dict, or as an XGBoost model.
 
         Args:
             model: The model's name or path.
             out: The output file. A .pt, .pth or .safetensors file gets the state dict, and any other gets ONNX.
+                Trees need a .onnx file, or a .json file for XGBoost, whose input is the result of `features`.
             data: Sample input for ONNX, required if the program loads its own data. Only its shape is exported.
                 For a training script with frozen layers, data that it can load. The default is the approved data.
 
         Raises:
-            InvalidArgument: `out` is the model file itself, or the `onnx` extra is not installed.
+            InvalidArgument: `out` is the model file itself, the model has no such format, or the `onnx` extra is not
+                installed.
         """
-        if Path(out).suffix.lower() in STATE_DICT_SUFFIXES:
+        suffix = Path(out).suffix.lower()
+        if suffix in STATE_DICT_SUFFIXES:
             await self._export_tensors(model, Path(out), data)
+            return
+        if suffix == XGBOOST_SUFFIX:
+            # Imported lazily: other calls must not load pyarrow.
+            from node.learning.export.xgboost_json import write_xgboost
+
+            path, _ = await self._file_of(model)
+            await run_in_thread(lambda: _write_export(Path(out), write_xgboost(_read_for_export(path, Path(out)))))
             return
         if not all(map(find_spec, ("onnx", "onnxscript"))):
             raise InvalidArgument(
@@ -284,7 +298,7 @@ class Models:
         path, _ = await self._file_of(model)
 
         def run_export() -> bytes:
-            content = _read(path)
+            content = _read_for_export(path, Path(out))
             if JobSpec.within(open_model(content)[0]).is_script:
                 raise InvalidArgument("a training script's model cannot be exported to ONNX; use --out model.pt")
             if not _has_custom_program(content):
@@ -292,9 +306,43 @@ class Models:
             sample = None if data is None else self._session.find_file(Path(data))
             return one_shot.export(local_learner(self._session.folder), content, sample)
 
-        graph = await run_in_thread(run_export)
-        with atomic_write(Path(out), mode=0o666) as file:
-            file.write(graph)
+        await run_in_thread(lambda: _write_export(Path(out), run_export()))
+
+    async def features(
+        self,
+        model: Path | str,
+        data: Path | str,
+        out: Path | str | None = None,
+        *,
+        accept_range: Sequence[str] = (),
+        read_as: Sequence[str] = (),
+    ) -> "pyarrow.Table":
+        """Convert raw rows to the input of a tree model's XGBoost export. Pass its `to_pandas()` to XGBoost or SHAP.
+
+        Args:
+            model: The model's name or path.
+            data: A file with the job's input columns, found and checked as in `predict`.
+            out: A .parquet file to which the table is also written.
+            accept_range: Names of columns to allow even though their values are far outside the expected range.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
+        """
+        # Imported lazily: other calls must not load pyarrow.
+        from node.learning.export.feature_table import feature_table, write_feature_table
+
+        if out is not None and Path(out).suffix.lower() != ".parquet":
+            raise InvalidArgument(f"--out must be a .parquet file, which keeps the columns' types; got {out}")
+        path, _ = await self._file_of(model)
+
+        def convert() -> "pyarrow.Table":
+            source = self._session.find_file(Path(data))
+            table = feature_table(_read(path), source, self._session.say, accepted=accept_range, read_as=read_as)
+            if out is not None:
+                if Path(out).exists() and Path(out).samefile(source):
+                    raise InvalidArgument(f"{out} is the data file itself; write the features to another file")
+                write_feature_table(table, Path(out))
+            return table
+
+        return await run_in_thread(convert)
 
     async def restore(self, model: str) -> Path:
         """Download a missing model from the job's other participants, and return its path."""
@@ -331,9 +379,7 @@ class Models:
         from node.learning.export.state_dict import to_torch_format, write_state_dict
         from node.learning.worker import one_shot
 
-        content = _read(path)
-        if out.exists() and out.samefile(path):
-            raise InvalidArgument(f"{out} is the model file itself; export the state dict to another file")
+        content = _read_for_export(path, out)
         if _has_custom_program(content):
             local = self._local_tensors(path, content)
             state = one_shot.export_state_dict(local_learner(self._session.folder), content, local, data)
@@ -346,8 +392,7 @@ class Models:
                 )
         else:
             state = write_state_dict(content)
-        with atomic_write(out, mode=0o666) as file:
-            file.write(state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+        _write_export(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
         return True
 
     def _local_tensors(self, path: Path, model_file: bytes) -> bytes | None:
@@ -422,6 +467,24 @@ def _excluded_tensors(model_file: bytes) -> list[str]:
     program = JobSpec.within(open_model(model_file)[0]).program
     assert program is not None, "a script is a program"
     return [printable(name) for name in Layout.in_source(program.source).excluded]
+
+
+def _read_for_export(path: Path, out: Path) -> bytes:
+    """Read a model file. Raises `InvalidArgument` unless it can be exported to `out`."""
+    content, suffix = _read(path), out.suffix.lower()
+    if out.exists() and out.samefile(path):
+        raise InvalidArgument(f"{out} is the model file itself; export the model to another file")
+    is_trees = JobSpec.within(open_model(content)[0]).is_trees
+    if is_trees and suffix not in (XGBOOST_SUFFIX, ".onnx"):
+        raise InvalidArgument(f"cannot export trees to {out.name}; use --out model.json for XGBoost, or model.onnx")
+    if not is_trees and suffix == XGBOOST_SUFFIX:
+        raise InvalidArgument("only trees can be exported to XGBoost's JSON format; use --out model.onnx or model.pt")
+    return content
+
+
+def _write_export(out: Path, content: bytes) -> None:
+    with atomic_write(out, mode=0o666) as file:
+        file.write(content)
 
 
 def _read(path: Path) -> bytes:

@@ -1,6 +1,7 @@
 """`lepton model`: run, inspect, export and manage trained models."""
 
 import json as jsonlib
+import shlex
 from collections.abc import Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -9,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api import Member
-from node.api.models import Model, Predictions
+from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.common.units import counted
 from node.cli.common import (
@@ -240,7 +241,10 @@ def _without_source(preprocessing: Mapping[str, Any]) -> Mapping[str, Any]:
 def export(
     context: typer.Context,
     out: Annotated[
-        Path, typer.Option("--out", "-o", help="The file to write: .onnx, or .pt or .safetensors for a state dict.")
+        Path,
+        typer.Option(
+            "--out", "-o", help="The file to write: .onnx, .json for XGBoost, or .pt or .safetensors for a state dict."
+        ),
     ],
     model: ModelFile = None,
     version: VersionArgument = "",
@@ -252,7 +256,9 @@ def export(
         ),
     ] = None,
 ) -> None:
-    """Export a model as a PyTorch state dict, or to ONNX with its preprocessing.
+    """Export a model to ONNX with its preprocessing, as a PyTorch state dict, or as an XGBoost model.
+
+    A .json file holds a tree model for XGBoost and SHAP. `lepton model features` converts raw rows to its input.
 
     A .pt, .pth or .safetensors file holds the complete state dict, which the program's model accepts in
     `load_state_dict`. It includes frozen layers, but not the preprocessing of a table's columns.
@@ -271,6 +277,40 @@ def export(
     """
     call_member(context.obj, lambda member: member.models.export(model_source(model, version), out, data=data))
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
+    if out.suffix.lower() == XGBOOST_SUFFIX:
+        source = version or f"--model {shlex.quote(str(model))}"
+        command = f"lepton model features {source} --data FILE --out features.parquet"
+        console.print(f"To convert raw rows to its input, run: {command}", soft_wrap=True, markup=False)
+
+
+@commands.command()
+def features(
+    context: typer.Context,
+    data: Annotated[
+        Path, typer.Option(help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns.")
+    ],
+    out: Annotated[Path, typer.Option("--out", "-o", help="The .parquet file to write.")],
+    version: VersionArgument = "",
+    model: ModelFile = None,
+    accept_range: AcceptedRanges = None,
+    read_as: ReadAs = None,
+) -> None:
+    """Convert raw rows to the input of a tree model's XGBoost export.
+
+    Rows are read and checked as in `lepton model predict`, and keep their order. Load the result with
+    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged.
+
+    Example: lepton model features 3f9a --data patients.csv --out features.parquet
+    """
+    source = model_source(model, version)
+    table = call_member(
+        context.obj,
+        lambda member: member.models.features(
+            source, data, out, accept_range=accept_range or (), read_as=read_as or ()
+        ),
+    )
+    size = f"{counted(table.num_rows, 'row')} with {counted(table.num_columns, 'feature')}"
+    console.print(f"Wrote {size} to {out}", soft_wrap=True, markup=False)
 
 
 @commands.command()

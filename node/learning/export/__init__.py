@@ -1,1 +1,1 @@
-"""Exports models to ONNX."""
+"""Exports models to ONNX, PyTorch and XGBoost."""

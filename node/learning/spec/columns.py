@@ -1,5 +1,7 @@
 """The types of a recipe's input columns and label."""
 
+import contextlib
+import math
 from typing import Annotated, Final, Literal, Self
 
 from pydantic import Field, model_validator
@@ -32,6 +34,15 @@ class Numeric(StrictModel):
         if self.range is not None and self.range[0] >= self.range[1]:
             raise ValueError("range: the minimum must come first and be less than the maximum")
         return self
+
+    @property
+    def numeric_markers(self) -> list[float]:
+        """The missing-value markers that are finite numbers, even if they are written as text."""
+        numbers = set()
+        for marker in self.missing:
+            with contextlib.suppress(ValueError):
+                numbers.add(float(marker))
+        return sorted(filter(math.isfinite, numbers))
 
 
 class Categorical(StrictModel):

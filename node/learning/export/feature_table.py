@@ -1,0 +1,119 @@
+"""The input of a forest's XGBoost export: the names of its features and categories, and their values for raw rows.
+
+XGBoost matches a data frame's columns by name, but knows nothing of the recipe. So a feature keeps its column's name
+only if the raw values are safe to pass. Otherwise XGBoost rejects a raw data frame, instead of misreading it: it would
+take the marker -999 for a number, and version 3.2 takes an unknown category for the next one in alphabetical order.
+"""
+
+import re
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from node.base.atomic_files import PRIVATE, atomic_write
+from node.learning.data.additions import notes_on_unseen
+from node.learning.data.range_errors import require_ranges
+from node.learning.data.ranges import outside_model
+from node.learning.data.table import read_rows
+from node.learning.spec.columns import Column, Numeric
+from node.learning.spec.forest import Feature, Forest, feature_names
+from node.learning.spec.modelfile import open_forest
+from node.learning.spec.recipe import Recipe
+from node.learning.trees.matrix import matrix_of
+from node.ml.ports import LearnerError
+
+_NAME_REPLACEMENTS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
+"""XGBoost forbids these characters in feature names."""
+_PART_NOTES: Final = {"month": "January is 0", "weekday": "Monday is 0"}
+_NON_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedFeature:
+    """A feature as XGBoost sees it."""
+
+    name: str
+    categories: tuple[str, ...]
+    """In the forest's order. Empty for a number, and for a categorical feature that is always missing."""
+    feature: Feature
+    column: Column
+
+
+def exported_features(recipe: Recipe, forest: Forest) -> list[ExportedFeature]:
+    """Return the forest's features with unique names that XGBoost accepts."""
+    columns = {column.name: column for column in recipe.columns}
+    plain = feature_names(forest.features)
+    names = [
+        _with_note(name, feature, columns[feature.column]).translate(_NAME_REPLACEMENTS)
+        for name, feature in zip(plain, forest.features, strict=True)
+    ]
+    return [
+        ExportedFeature(name, _ascii_names(feature.categories or ()), feature, columns[feature.column])
+        for name, feature in zip(_unique(names, plain), forest.features, strict=True)
+    ]
+
+
+def feature_table(
+    file: bytes,
+    data: Path,
+    note: Callable[[str], None],
+    *,
+    accepted: Collection[str] = (),
+    read_as: Sequence[str] = (),
+) -> pa.Table:
+    """Return the features of each row of `data`, as float32 and dictionary columns with nulls for missing values.
+
+    The arguments and checks are those of `predict`. Raises `LearnerError`.
+    """
+    preprocessing, forest = open_forest(file)
+    if forest is None:
+        raise LearnerError("Only a tree model has a feature table. This model's ONNX export takes raw columns.")
+    rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
+    for line in (*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)):
+        note(line)
+    require_ranges(outside_model(preprocessing, rows), accepted)
+    matrix, columns = matrix_of(preprocessing.recipe, forest.features, rows), {}
+    for exported, values in zip(exported_features(preprocessing.recipe, forest), matrix.T, strict=True):
+        cells = pa.array(values, mask=np.isnan(values))
+        if exported.categories:
+            # Every category is listed, in the model's order: before version 3.1, XGBoost reads only the codes.
+            cells = pa.DictionaryArray.from_arrays(cells.cast(pa.int32()), pa.array(exported.categories, pa.string()))
+        columns[exported.name] = cells
+    return pa.table(columns)
+
+
+def write_feature_table(table: pa.Table, out: Path) -> None:
+    """Write a Parquet file that only its owner can read. Raises `OSError`."""
+    with atomic_write(out, mode=PRIVATE) as file:
+        pq.write_table(table, file)
+
+
+def _with_note(name: str, feature: Feature, column: Column) -> str:
+    if isinstance(column, Numeric) and column.numeric_markers:
+        return f"{name} ({', '.join(f'{marker:.10g}' for marker in column.numeric_markers)} as NaN)"
+    if feature.part in _PART_NOTES:
+        return f"{name} ({_PART_NOTES[feature.part]})"
+    return name if feature.categories is None else f"{name} (category)"
+
+
+def _ascii_names(categories: Sequence[str]) -> tuple[str, ...]:
+    """Percent-encode non-ASCII characters. XGBoost 3.2 cuts such names from pandas at the wrong offsets."""
+    return _unique([_NON_ASCII.sub(lambda match: quote(match[0]), name) for name in categories], categories)
+
+
+def _unique(names: Sequence[str], originals: Sequence[str]) -> tuple[str, ...]:
+    """Append underscores to each changed name until it differs from all others, and from all originals."""
+    unique, taken = [], set(originals)
+    for name, original in zip(names, originals, strict=True):
+        candidate = name
+        while name != original and candidate in taken:
+            candidate += "_"
+        taken.add(candidate)
+        unique.append(candidate)
+    return tuple(unique)
