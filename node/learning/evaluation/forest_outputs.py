@@ -5,14 +5,13 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.data.additions import notes_on_unseen, rows_have
-from node.learning.data.table import MISSING, Rows
-from node.learning.spec.columns import Categorical
+from node.learning.data.additions import notes_on_unseen
+from node.learning.data.table import Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.matrix import matrix_of
+from node.learning.trees.matrix import matrix_of, notes_on_rare
 from node.learning.trees.prediction import margins, predictions
 
 BLOCK_CELLS: Final = 1 << 22
@@ -34,14 +33,4 @@ def notes_on_categories(preprocessing: Preprocessing, parameters: bytes, rows: R
     """Count the rows with a category that a model of any kind does not know, and say how it treats them."""
     if not preprocessing.recipe.is_trees:
         return notes_on_unseen(preprocessing, rows)
-    categories = {feature.column: feature.categories or () for feature in decode_forest(parameters).features}
-    notes = []
-    for column in preprocessing.recipe.columns:
-        if isinstance(column, Categorical):
-            known = [MISSING, *(rows.code_of(column, category) for category in categories[column.name])]
-            if unseen := np.count_nonzero(~np.isin(rows.codes[column.name], known)):
-                notes.append(
-                    f"column {column.name}: {rows_have(unseen)} a category that was absent or rare in training, "
-                    "which counts as missing"
-                )
-    return notes
+    return notes_on_rare(preprocessing.recipe, decode_forest(parameters).features, rows)

@@ -17,7 +17,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
-from node.learning.data.additions import notes_on_unseen
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
@@ -25,7 +24,7 @@ from node.learning.spec.columns import Column, Numeric
 from node.learning.spec.forest import Feature, Forest, feature_names
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.matrix import matrix_of
+from node.learning.trees.matrix import matrix_of, notes_on_rare
 from node.ml.ports import LearnerError
 
 _NAME_REPLACEMENTS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
@@ -75,7 +74,7 @@ def feature_table(
     if forest is None:
         raise LearnerError("Only a tree model has a feature table. This model's ONNX export takes raw columns.")
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
-    for line in (*rows.reading, *rows.notes, *notes_on_unseen(preprocessing, rows)):
+    for line in (*rows.reading, *rows.notes, *notes_on_rare(preprocessing.recipe, forest.features, rows)):
         note(line)
     require_ranges(outside_model(preprocessing, rows), accepted)
     matrix, columns = matrix_of(preprocessing.recipe, forest.features, rows), {}

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from node.learning.data.additions import rows_have
 from node.learning.data.dates import date_part
 from node.learning.data.table import MISSING, Rows
 from node.learning.spec.columns import Boolean, Categorical, Column
@@ -23,6 +24,21 @@ def matrix_of(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> NDArra
     for index, feature in enumerate(features):
         matrix[:, index] = _values(columns[feature.column], feature, rows)
     return matrix
+
+
+def notes_on_rare(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> list[str]:
+    """Count the rows of each column whose category is not among its feature's."""
+    categories = {feature.column: feature.categories or () for feature in features}
+    notes = []
+    for column in recipe.columns:
+        if isinstance(column, Categorical):
+            known = [MISSING, *(rows.code_of(column, category) for category in categories[column.name])]
+            if unseen := np.count_nonzero(~np.isin(rows.codes[column.name], known)):
+                notes.append(
+                    f"column {column.name}: {rows_have(unseen)} a category that was absent or rare in training, "
+                    "which counts as missing"
+                )
+    return notes
 
 
 def _values(column: Column, feature: Feature, rows: Rows) -> NDArray[np.float64]:
