@@ -21,6 +21,7 @@ from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
 from node.learning.spec.job import JobSpec
+from node.learning.spec.trees import TREES
 from node.ledger.contracts import training
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
@@ -112,6 +113,7 @@ class Jobs:
         *,
         label: str,
         event: str | None = None,
+        model: Literal["trees"] | None = None,
         schema: str = "",
         read_as: Sequence[str] = (),
         progress: Progress = no_progress,
@@ -122,6 +124,7 @@ class Jobs:
             table: The table from which to infer the columns.
             label: The column to predict.
             event: For a Cox survival model, the column that is 1 (event) or 0 (censored). `label` is then the time.
+            model: `"trees"` for gradient-boosted trees. Default: a linear model or an MLP, by the table's size.
             schema: A schema file or registered schema, used if `table` is None.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             progress: Called with the bytes read and the total.
@@ -129,14 +132,17 @@ class Jobs:
         # Imported lazily: loads pyarrow.
         from node.app.jobs.draft import draft_from_rows, draft_from_schema
 
+        if model not in (None, TREES):
+            raise InvalidArgument(f'model must be "trees" or None, not {model!r}')
+        is_trees = model == TREES
         if table is None:
             source, columns = await find_schema(self._session, schema)
-            return Draft(source, draft_from_schema(source, columns, label, event))
+            return Draft(source, draft_from_schema(source, columns, label, event, is_trees=is_trees))
         path = Path(table)
         size = await run_in_thread(lambda: path.stat().st_size)
         drafted = await run_in_thread(
             lambda: draft_from_rows(
-                path, label, event=event, read_as=read_as, progress=lambda done: progress(done, size)
+                path, label, event=event, is_trees=is_trees, read_as=read_as, progress=lambda done: progress(done, size)
             )
         )
         progress(size, size)
@@ -169,19 +175,20 @@ class Jobs:
         terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
 
         def show(done: int) -> None:
-            progress(done, terms.rounds)
+            progress(done, job.rounds)
 
         kept = None if outputs is None else Path(outputs)
         if kept is not None:
             await run_in_thread(lambda: require_unused(kept))
         learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept)
-        if JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto":
-            trial = await run_in_thread(lambda: try_job(terms.recipe, data, terms.rounds, show, limit))
+        if job.is_trees or (JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto"):
+            trial = await run_in_thread(lambda: try_job(terms.recipe, data, job.rounds, show, limit))
         else:
             trial = await run_in_thread(
                 lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit)
             )
-        secure = proposal.aggregation.secure and (bool(terms.participants) or job.aggregation.secure)
+        wanted = (job.aggregation.secure or "auto") if job.is_trees else job.aggregation.secure
+        secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
         return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
@@ -205,7 +212,7 @@ class Jobs:
 
         Args:
             file: The job file, in TOML or JSON.
-            rounds: The number of training rounds.
+            rounds: The number of training rounds, or for trees, of boosting rounds.
             participants: The organisations that train.
             minimum: The minimum number of contributors to a round.
             deadline_ms: How long a round waits for progress.
@@ -253,7 +260,7 @@ class Jobs:
         """Propose a job that resumes from a finished job's model, with the same terms and protections.
 
         `participants` adds members, who receive that model, and `without` removes some. A private job pays its privacy
-        cost again.
+        cost again. For trees, `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
         from node.app.jobs.continuation import continued, participants_after

@@ -1,5 +1,6 @@
 """The options that `job new` shares with other commands."""
 
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
@@ -32,6 +33,12 @@ NodeConfig = Annotated[
     list[str] | None,
     typer.Option(help="With --flower: add to every member's node config, such as 'dataset-path=\"{data-path}\"'."),
 ]
+
+
+class ModelName(StrEnum):
+    """The choices for `--model`."""
+
+    TREES = "trees"
 
 
 def reject_arguments(arguments: list[str] | None) -> None:

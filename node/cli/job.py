@@ -15,7 +15,7 @@ from node.api import Member, Outcome
 from node.api.shapes import Job, Status
 from node.app.formats.jobfile import DEADLINE_MS
 from node.app.jobs.progress import reason_of, round_count
-from node.cli import jobfile, joblogs, joboutputs
+from node.cli import jobdraft, jobfile, joblogs, joboutputs
 from node.cli.boosting import RoundLines, activity, outcome_lines, print_losses, progress_cells
 from node.cli.common import (
     CommandError,
@@ -45,7 +45,8 @@ from node.ledger.contracts.training import (
 from node.operator import OperatorError
 
 commands = typer.Typer(no_args_is_help=True, help="Propose, approve and monitor federated training jobs.")
-jobfile.add_to(commands)
+commands.command()(jobdraft.new)
+commands.command()(jobfile.check)
 commands.command()(joblogs.logs)
 commands.command()(joboutputs.outputs)
 
@@ -143,7 +144,8 @@ def continue_job(
     """Propose a job that resumes training from a finished job.
 
     The new job has the same terms and protections, and starts from the final model of the old one. The learning-rate
-    schedule continues from the round of that model. A private job pays its privacy cost again.
+    schedule continues from the round of that model. A private job pays its privacy cost again. Trees are kept, and
+    each further round adds to them.
 
     Example: lepton job continue 3f9a --rounds 10
     """

@@ -1,6 +1,5 @@
-"""`lepton job new` and `check`: draft a job file and test it locally, without a daemon."""
+"""`lepton job check`: test a job file locally, without a daemon."""
 
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -10,189 +9,38 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
-from node.api import Member
+from node.api.jobs import Tried
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
-from node.app.jobs.draft_program import require_replaceable
-from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE
-from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, write_out
-from node.cli.draft_options import (
-    ExtraFiles,
-    NodeConfig,
-    ReadAs,
-    RunConfig,
-    ScriptArguments,
-    reject_arguments,
-    reject_options,
-)
-from node.cli.progress import byte_bar
+from node.app.jobs.protections import LEARN_HISTOGRAMS
+from node.cli.common import Json, call_member, console, print_json, print_table
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
-from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
+from node.learning.spec.trees import Trees
+from node.ledger.contracts.training import ROUNDS_MAX
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 from node.ml.selection import resolution_notes
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
-    from node.app.jobs.draft_columns import Input
-    from node.app.jobs.flower import FlowerDraft
-    from node.app.jobs.script import ScriptDraft
-    from node.learning.evaluation.dry_run import Trial
+    from node.learning.evaluation.dry_run import Boosted, Trial
     from node.learning.evaluation.metrics import Evaluation
 
 VALUE_BYTES = 4
-TOO_FEW_ROWS = (
+FEATURES_SHOWN = 5
+TOO_FEW_TO_TEST = (
     f"These metrics are unreliable: they need at least {REPORTED_ROWS_MIN} held-out rows, and "
-    f"{REPORTED_CLASS_ROWS_MIN} of each class. In a job, a member with fewer publishes no score."
+    f"{REPORTED_CLASS_ROWS_MIN} of each class."
 )
+TOO_FEW_ROWS = f"{TOO_FEW_TO_TEST} In a job, a member with fewer publishes no score."
 TOO_FEW_REPORTED = (
     f"In a job, a member with fewer than {REPORTED_ROWS_MIN} validation examples publishes no score. Check that the "
     "program reports its number of examples, such as len(loader.dataset), and not its batches, such as len(loader)."
 )
 NOT_EVALUATED = "Nothing was evaluated, because there is no validation data. A job's result will be its last model."
-
-
-def add_to(job: typer.Typer) -> None:
-    """Add `new` and `check` to `lepton job`."""
-    job.command()(new)
-    job.command()(check)
-
-
-def new(
-    context: typer.Context,
-    label: Annotated[
-        str | None, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")
-    ] = None,
-    table: Annotated[str | None, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")] = None,
-    arguments: ScriptArguments = None,
-    event: Annotated[
-        str | None,
-        typer.Option(help="Draft a Cox survival model: this column is 1 (event) or 0 (censored); --label is the time."),
-    ] = None,
-    schema: Annotated[
-        str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")
-    ] = None,
-    out: Annotated[Path, typer.Option("--out", "-o", help="The job file to write.")] = Path("job.toml"),
-    name: Annotated[str | None, typer.Option(help="The job name that other members see.")] = None,
-    purpose: Annotated[str | None, typer.Option(help="What the model will be used for.")] = None,
-    epsilon: Annotated[
-        float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
-    ] = None,
-    read_as: ReadAs = None,
-    script: Annotated[Path | None, typer.Option(help="Draft from this training script instead. Needs --data.")] = None,
-    flower: Annotated[Path | None, typer.Option(help="Draft from the Flower app in this folder instead.")] = None,
-    members: Annotated[
-        int | None,
-        typer.Option(min=1, max=PARTICIPANTS_MAX, help="With --flower: the number of participants, for FedTrimmedAvg."),
-    ] = None,
-    data: Annotated[Path | None, typer.Option(help="Your data, instead of the argument.")] = None,
-    file: ExtraFiles = None,
-    run_config: RunConfig = None,
-    node_config: NodeConfig = None,
-    force: Annotated[
-        bool, typer.Option("--force", help="Replace an earlier draft, including your edits to its job file.")
-    ] = False,
-) -> None:
-    """Draft a job file from a table, a schema, a training script or a Flower app.
-
-    Nothing is published. Review and edit the draft before you propose it.
-
-    Example: lepton job new rows.csv --label disease --out job.toml
-
-    Example: lepton job new rows.csv --label disease --epsilon 4 --out private.toml
-
-    Example: lepton job new rows.csv --label days --event died
-
-    Example: lepton job new --schema cleveland/heart --label disease
-
-    Example: lepton job new --script train.py --data ./images -- --lr 0.01
-
-    Example: lepton job new --flower ./my-app --out job.toml
-    """
-    if script is not None:
-        reject_options("a table", label=label, event=event, schema=schema, read_as=read_as)
-        reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
-        if flower is not None:
-            raise CommandError("specify either --script or --flower")
-        if epsilon is not None:
-            raise CommandError("a script has its own training loop, so it cannot be private; remove --epsilon")
-        if data is None:
-            raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
-        from node.app.jobs.script import draft_script
-
-        words = [] if table is None else [table, *(arguments or ())]
-        titles = {"name": name or "", "purpose": purpose or ""}
-        _print_script_draft(draft_script(script, out, data, words, files=file or (), force=force, **titles), out, data)
-        return
-    reject_arguments(arguments)
-    if table is not None and data is not None:
-        raise CommandError("name your data either as the argument or with --data")
-    path = data if table is None else Path(table)
-    if flower is not None:
-        if epsilon is not None:
-            raise CommandError("a Flower app has its own training loop, so it cannot be private; remove --epsilon")
-        if label or event or schema or read_as:
-            raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
-        from node.app.jobs.flower import draft_flower
-
-        drafted = draft_flower(
-            flower,
-            out,
-            data=path,
-            members=members,
-            name=name or "",
-            purpose=purpose or "",
-            files=file or (),
-            run_config=run_config or (),
-            node_config=node_config or (),
-            force=force,
-        )
-        _print_flower_draft(drafted, out, path)
-        return
-    reject_options("--script or --flower", file=file)
-    reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
-    if label is None:
-        raise typer.BadParameter("name the column to predict", param_hint="'--label'")
-    if (path is None) == (schema is None):
-        raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
-    require_replaceable(out, force=force)
-    with byte_bar("reading") as bar:
-        draft = call_member(
-            context.obj,
-            lambda member: member.jobs.draft(
-                path, label=label, event=event, schema=schema or "", read_as=read_as or (), progress=bar
-            ),
-        )
-    print_notes(draft.job.notes)
-    write_out(out, draft.text(out, name=name or "", purpose=purpose or "", epsilon=epsilon), private=True)
-    print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
-    if epsilon is not None:
-        print_note(PUBLIC_KNOWLEDGE)
-    # Validate after writing, so that a draft that exceeds a limit is there to be edited.
-    Member(context.obj.dir, say=print_note).jobs.read(out)
-    _print_next_step(out, path or "FILE")
-
-
-def _print_script_draft(draft: "ScriptDraft", out: Path, data: Path) -> None:
-    summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
-    summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
-    print_table(f"training script in {out}", ["", ""], summary)
-    print_notes(draft.notes)
-    _print_next_step(out, data)
-
-
-def _print_flower_draft(draft: "FlowerDraft", out: Path, data: Path | None) -> None:
-    summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
-    print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])
-    print_table("differences from Flower", [""], [(difference,) for difference in draft.differences])
-    _print_next_step(out, data or "PATH")
-
-
-def _print_next_step(out: Path, data: Path | str) -> None:
-    advice = f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data}"
-    console.print(advice, markup=False, soft_wrap=True)
 
 
 def check(
@@ -222,12 +70,15 @@ def check(
         )
     terms, trial = tried.terms, tried.trial
     print_notes([*trial.notes, *resolution_notes(JobSpec.parse(terms.recipe).selection)])
+    model = JobSpec.parse(terms.recipe).recipe.model
+    rounds = model.n_estimators if isinstance(model, Trees) else terms.rounds
     if json:
-        print_json(trial_as_json(terms.recipe, terms.rounds, trial))
+        print_json(trial_as_json(terms.recipe, rounds, trial))
         return
-    print_trial(
-        file, data, terms.rounds, trial, secure=tried.secure, has_own_loop=JobSpec.parse(terms.recipe).has_own_loop
-    )
+    if trial.boosted is not None:
+        _print_trees(file, data, rounds, tried, trial.boosted)
+        return
+    print_trial(file, data, rounds, trial, secure=tried.secure, has_own_loop=JobSpec.parse(terms.recipe).has_own_loop)
     if (guarantee := _guarantee(terms.recipe)) is not None:
         console.print(
             f"Differential privacy: {guarantee}. The noise differs on every run, and it matters less in a federated "
@@ -238,12 +89,42 @@ def check(
     print_table("what could keep other members from joining", ["cause", "details"], obstacles)
 
 
-def _draft_row(column: "Input") -> tuple[str, str, str]:
-    if not column.is_taken:
-        return column.name, "excluded", column.why_not
-    notes = [f"rare categories commented out: {len(column.rare)}"] * bool(column.rare)
-    notes += [f"treated as missing: {', '.join(map(str, column.missing))}"] * bool(column.missing)
-    return column.name, column.kind, "; ".join([*notes, *column.remarks])
+def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted: "Boosted") -> None:
+    trial, spec = tried.trial, JobSpec.parse(tried.terms.recipe)
+    rounds = f"{boosted.rounds} of {rounds_max}" + ", stopped early" * (boosted.rounds < rounds_max)
+    features = [f"{name} {share:.0%}" for name, share in boosted.importances.items() if share][:FEATURES_SHOWN]
+    results = [
+        *_metric_rows(trial.held_out, trial.auc_error),
+        *_majority_rows(trial.class_rows),
+        ("trained on", f"{counted(trial.trained_on, 'row')}, in {trial.round_s * boosted.rounds:.1f} s"),
+        ("boosting rounds", f"{rounds}; the model keeps {boosted.kept_rounds}"),
+        ("top features by gain", ", ".join(features) or "none: no tree has a split; try a lower min_child_weight"),
+    ]
+    print_table(f"local-only run of {file} on {data}", ["", ""], results)
+    if not trial.held_out.has_enough_rows:
+        console.print(TOO_FEW_TO_TEST, soft_wrap=True)
+    masking = {
+        True: "masked",
+        "auto": f"masked if the job has {SECURE_MINIMUM} or more participants",
+        False: f"not masked, which needs {SECURE_MINIMUM} participants",
+    }[tried.secure]
+    histograms = f"histograms for each sum: up to {_values(trial)}, {masking}"
+    print_table(
+        "what a federated run would share",
+        ["shared with", "data"],
+        [*_shared_rows(trial), ("participants", histograms)],
+    )
+    console.print(LEARN_HISTOGRAMS, soft_wrap=True)
+    _print_outside(trial)
+    limits = ["allow_trees = false", "any epsilon_max", f"values_max below {trial.update_values:,}"]
+    limits.append(f"contributors_min above {tried.minimum or 'the number of participants'}")
+    limits += [f"require_secure with fewer than {SECURE_MINIMUM} participants"] * (tried.secure is not True)
+    limits += ["allow_open_columns = false"] * spec.has_open_columns
+    obstacles = [
+        ("privacy budget", "a data set with a budget cannot train trees"),
+        ("[egress] limits", "; ".join(limits)),
+    ]
+    print_table("what could keep other members from joining", ["cause", "details"], obstacles + _column_rows(spec))
 
 
 @contextmanager
@@ -282,7 +163,13 @@ def print_trial(
         console.print(NOT_EVALUATED, soft_wrap=True)
     elif not trial.held_out.has_enough_rows:
         console.print(TOO_FEW_REPORTED if has_own_loop else TOO_FEW_ROWS, soft_wrap=True)
-    print_table("what a federated run would share", ["shared with", "data"], _shared_rows(trial, secure))
+    print_table(
+        "what a federated run would share", ["shared with", "data"], [*_shared_rows(trial), _update_row(trial, secure)]
+    )
+    _print_outside(trial)
+
+
+def _print_outside(trial: "Trial") -> None:
     if trial.outside:
         reasons = "; ".join(f"{name}: {why}" for name, why in trial.outside.items())
         console.print(f"Approving the job with this data would fail: {reasons}", markup=False, soft_wrap=True)
@@ -318,32 +205,39 @@ def _label_metric_rows(evaluation: "Evaluation", held_out: str, auc_error: float
     ]
 
 
-def _shared_rows(trial: "Trial", secure: bool | Literal["auto"]) -> list[tuple[str, str]]:
-    statistics = trial.told
+def _values(trial: "Trial") -> str:
     size_bytes = trial.update_values * VALUE_BYTES
     size = counted(size_bytes, "byte") if size_bytes < 1024 else f"{size_bytes / 1024:,.1f} KiB"
+    return f"{trial.update_values:,} values ({size})"
+
+
+def _update_row(trial: "Trial", secure: bool | Literal["auto"]) -> tuple[str, str]:
     masking = {
         True: "masked by secure aggregation, so that only sums can be read",
         "auto": f"masked by secure aggregation if the job has {AUTO_PARTICIPANTS_MIN} or more participants",
         False: "not masked, because secure aggregation is off",
     }[secure]
-    numeric = [("participants", f"approximate statistics of: {', '.join(statistics.numeric)}")]
     update = "update" if trial.without_noise is None else "update with noise"
+    return "participants, in shards", f"one {update} per round: up to {_values(trial)}{_growth(trial)}, {masking}"
+
+
+def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
+    """What is shared before training. Trees allow hundreds of categories per column, so they are only counted."""
+    statistics = trial.told
+    numeric = [("participants", f"approximate statistics of: {', '.join(statistics.numeric)}")]
+    present = [
+        f"categories present in {name}: {', '.join(names)}" for name, names in statistics.categories.items() if names
+    ]
+    if trial.boosted is not None and present:
+        counts = ", ".join(f"{len(names):,} in {name}" for name, names in statistics.categories.items() if names)
+        present = [f"which of the job's categories you have: {counts}"]
     return [
         ("all members", f"your row count ({trial.rows:,}) and a salted hash of your data"),
         *(numeric if statistics.numeric else ()),
-        *(
-            ("participants", f"categories present in {name}: {', '.join(categories)}")
-            for name, categories in statistics.categories.items()
-            if categories
-        ),
+        *(("participants", line) for line in present),
         *(
             ("participants", f"names of your other categories in {name}: {', '.join(categories)}")
             for name, categories in statistics.additions.items()
-        ),
-        (
-            "participants, in shards",
-            f"one {update} per round: up to {trial.update_values:,} values ({size}){_growth(trial)}, {masking}",
         ),
     ]
 
@@ -371,8 +265,6 @@ def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | N
 
 def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     spec = JobSpec.parse(recipe)
-    columns, ranged = _column_names(spec.recipe), list(spec.ranges)
-    categorical = [column for column in _categorical(spec.recipe) if not column.open]
     few_rows = (
         "too few rows",
         "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
@@ -384,10 +276,15 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     ]
     if isinstance(spec.recipe.label, Survival):
         few_rows = ("too few rows", "a member needs at least 5 rows; input values in fewer than 5 rows are excluded")
-    if not columns:
+    if not _column_names(spec.recipe):
         return rows + [("too few examples", "a member needs at least 5")] * (trial.without_noise is None)
-    rows += [few_rows] * (trial.without_noise is None)
-    rows.append(("missing column", f"all {len(columns)} columns are required; any but the label may be empty"))
+    return rows + [few_rows] * (trial.without_noise is None) + _column_rows(spec)
+
+
+def _column_rows(spec: JobSpec) -> list[tuple[str, str]]:
+    columns, ranged = _column_names(spec.recipe), list(spec.ranges)
+    categorical = [column for column in _categorical(spec.recipe) if not column.open]
+    rows = [("missing column", f"all {len(columns)} columns are required; any but the label may be empty")]
     rows += [("different category names", f"{column.name}: {', '.join(column.categories)}") for column in categorical]
     return rows + [("values out of range", ", ".join(ranged))] * bool(ranged)
 
@@ -430,6 +327,7 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "precision": [asdict(tensor) for tensor in trial.precision],
         "round_s": trial.round_s,
         "device": trial.device,
+        "boosting": None if trial.boosted is None else asdict(trial.boosted),
         "notes": trial.notes,
         "leaves": {
             "statistics": {name: moments.model_dump() for name, moments in statistics.numeric.items()},

@@ -7,7 +7,15 @@ from typing import Annotated
 import typer
 
 from node.cli.common import CommandError
-from node.cli.draft_options import ExtraFiles, NodeConfig, RunConfig, ScriptArguments, reject_arguments, reject_options
+from node.cli.draft_options import (
+    ExtraFiles,
+    ModelName,
+    NodeConfig,
+    RunConfig,
+    ScriptArguments,
+    reject_arguments,
+    reject_options,
+)
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 SEED_MAX = (1 << 53) - 1
@@ -37,6 +45,9 @@ def spawn(
             "one data file per organisation, such as north.csv."
         ),
     ] = "heart",
+    model: Annotated[
+        ModelName | None, typer.Option(help="Train gradient-boosted trees instead of the scenario's model.")
+    ] = None,
     members: Annotated[
         int | None,
         typer.Option(
@@ -99,6 +110,8 @@ def spawn(
 
     lepton spawn --scenario ./own               your own job and data
 
+    lepton spawn --model trees                  gradient-boosted trees
+
     lepton spawn --members 7 --seed 3           seven members
 
     lepton spawn --epsilon 4                    differential privacy
@@ -121,13 +134,8 @@ def spawn(
         reject_options("--script or --flower", file=file)
     if flower is None:
         reject_options("--flower", run_config=run_config, node_config=node_config)
-    if flower is not None and scenario != "heart":
-        raise CommandError("specify either --scenario or --flower")
-    if script is not None and (flower is not None or scenario != "heart"):
-        raise CommandError("specify only one of --script, --flower and --scenario")
-    if (flower or script) and epsilon is not None:
-        kind = "a script" if script else "a Flower app"
-        raise CommandError(f"{kind} has its own training loop, so it cannot be private; remove --epsilon")
+    if flower or script:
+        _check_own_loop(scenario, script, flower, model, epsilon)
     # Imported here because it loads torch, which would slow down every other command.
     from node.local.command import SpawnOptions, spawn
     from node.local.protections import Protections
@@ -153,5 +161,20 @@ def spawn(
         node_config=tuple(node_config or ()),
         script=script,
         arguments=tuple(arguments or ()),
+        trees=model is not None,
     )
     raise typer.Exit(spawn(options))
+
+
+def _check_own_loop(
+    scenario: str, script: Path | None, flower: Path | None, model: ModelName | None, epsilon: float | None
+) -> None:
+    """Reject the options that cannot go with a script or a Flower app."""
+    if flower is not None and scenario != "heart":
+        raise CommandError("specify either --scenario or --flower")
+    if script is not None and (flower is not None or scenario != "heart"):
+        raise CommandError("specify only one of --script, --flower and --scenario")
+    if epsilon is not None:
+        kind = "a script" if script else "a Flower app"
+        raise CommandError(f"{kind} has its own training loop, so it cannot be private; remove --epsilon")
+    reject_options("a scenario", model=model)

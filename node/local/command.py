@@ -39,6 +39,7 @@ from node.local.screen import Screen, counted, print_line, short_path, show_comp
 from node.local.script import script_scenario, wait_for_scripts
 from node.local.signals import until_signalled
 from node.local.study import has_tables, start_study
+from node.local.trees import with_trees
 from node.local.validation import seed_splits, with_validation
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 
@@ -70,6 +71,8 @@ class SpawnOptions:
     script: Path | None = None
     """A training script to run instead of the scenario, with its `arguments`."""
     arguments: tuple[str, ...] = ()
+    trees: bool = False
+    """Whether trees replace the scenario's model."""
 
 
 def spawn(options: SpawnOptions) -> int:
@@ -80,7 +83,8 @@ def spawn(options: SpawnOptions) -> int:
         ) as drafted:
             return asyncio.run(until_signalled(_run(options, drafted), "spawn"))
     if options.flower is None:
-        return asyncio.run(until_signalled(_run(options, read_scenario(options.scenario)), "spawn"))
+        scenario = read_scenario(options.scenario)
+        return asyncio.run(until_signalled(_run(options, with_trees(scenario) if options.trees else scenario), "spawn"))
     with flower_scenario(
         options.flower,
         options.data,
@@ -147,11 +151,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                 screen.step("Approving a study")
                 study_note = await _start_study(cluster, scenario, shares)
             ended = await settle(cluster, job)
-            screen.say(f"Finished {counted(ended.job['training_round'], 'round')} of federated training.")
-            if ended.job["patience"] and ended.job["training_round"] < rounds:
-                screen.say(f"Stopped early, after {counted(ended.job['patience'], 'round')} without improvement.")
-            if ended.job["patience"] and not await has_scores(cluster, next(iter(ended.statuses)), job):
-                screen.say(NO_EARLY_STOPPING)
+            await _say_ending(screen, cluster, job, ended, rounds)
             with (
                 program_output(root / "baselines.log", screen.say),
                 program_files(root / "baselines.outputs", screen.say),
@@ -167,6 +167,17 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
             print_line(console, f"\nThe network is still running in {short_path(root)}{study_note}")
         else:
             cluster.stop()
+
+
+async def _say_ending(screen: Screen, cluster: ProcessCluster, job: bytes, ended: Ended, rounds: int) -> None:
+    finished, patience, noun = ended.job["training_round"], ended.job["patience"], "round"
+    if (boosting := ended.job["boosting"]) is not None:
+        finished, patience, noun = boosting["rounds"] or 0, boosting["patience"], "boosting round"
+    screen.say(f"Finished {counted(finished, noun)} of federated training.")
+    if patience and finished < rounds:
+        screen.say(f"Stopped early, after {counted(patience, 'round')} without improvement.")
+    if ended.job["patience"] and not await has_scores(cluster, next(iter(ended.statuses)), job):
+        screen.say(NO_EARLY_STOPPING)
 
 
 async def _start_study(cluster: ProcessCluster, scenario: Scenario, shares: list[Share]) -> str:

@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
+from node.app.formats.tree_job import recipe_with_rounds
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import judge
-from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.local.plan import Scenario, Share
 from node.ml.ports import LearnerError
 
@@ -101,6 +102,8 @@ def measure(
     # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
     recipe = scenario.spec.encoded
+    if scenario.spec.is_trees:
+        recipe = canonical_json(recipe_with_rounds(scenario.recipe, rounds, scenario.settings.get("patience")))
     members = []
     for index, share in enumerate(shares):
         progress("Local-only baselines", index, len(shares) + 1)

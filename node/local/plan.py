@@ -105,7 +105,8 @@ def read_scenario(named: str) -> Scenario:
         raise ClusterError(f"{folder} has no job.json or job.toml; draft one from your data with `lepton job new`")
     # Validate the job before any daemon is started.
     job = read_job_file(path)
-    terms = JobFile.read(path, job).terms(path)
+    parsed = JobFile.read(path, job)
+    terms = parsed.terms(path)
     if "members" in job:
         files = _named_files(path, job["members"])
     else:
@@ -118,7 +119,7 @@ def read_scenario(named: str) -> Scenario:
         terms.name,
         terms.purpose,
         folder,
-        terms.rounds,
+        parsed.rounds,
         with_program(path, job["recipe"]),
         files,
         settings,

@@ -28,7 +28,8 @@ class Protections:
 def protect(scenario: Scenario, options: Protections) -> Scenario:
     """Return the scenario with these options. Built-in scenarios default to `secure = "auto"`."""
     is_builtin = scenario.folder.parent == SCENARIOS
-    if is_builtin and options.epsilon is not None:
+    # The private settings would silently replace trees, which cannot be private, with another model.
+    if is_builtin and options.epsilon is not None and not scenario.spec.is_trees:
         scenario = _with_private_settings(scenario)
     settings = dict(scenario.settings)
     if options.epsilon is not None:

@@ -68,7 +68,7 @@ async def propose_and_approve(
     for note in proposal.notes if not proposal.aggregation.secure else ():
         screen.say(note)
     screen.say("Protections:")
-    for topic in ("secure", "robust", "privacy"):
+    for topic in ("secure", "robust", "privacy", *["learned"] * JobSpec.lenient(terms.recipe).is_trees):
         screen.note(TOPICS[topic], protections[topic])
     # Some members may be a block behind and not know the job yet.
     await cluster.until(
@@ -106,7 +106,13 @@ def _require(outcome: Outcome, failure: str) -> None:
 
 
 async def watch(
-    cluster: ProcessCluster, job: bytes, rounds: int, screen: Screen, *, has_long_rounds: bool = False
+    cluster: ProcessCluster,
+    job: bytes,
+    rounds: int,
+    screen: Screen,
+    *,
+    has_long_rounds: bool = False,
+    poll_s: float = POLL_S,
 ) -> JobSummary:
     """Show the job's progress until it ends, and return it. Members may restart meanwhile. Raises `ClusterError`.
 
@@ -136,7 +142,7 @@ async def watch(
                 f"training made no progress for {SILENCE_S_MAX:.0f} s; see the logs in {cluster.root}/*/{LOG}"
                 + _errors(cluster, job, statuses)
             )
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(poll_s)
 
 
 def _errors(cluster: ProcessCluster, job: bytes, statuses: dict[str, Status]) -> str:

@@ -68,17 +68,20 @@ class Screen:
 
     def show(self, orgs: Sequence[str], statuses: Mapping[str, Status], job: JobSummary | None, rounds: int) -> None:
         """Show the job's progress. `statuses` has the members that are running, and `job` is None if none is."""
-        current = 0 if job is None else job["training_round"]
+        current, noun = 0 if job is None else job["training_round"], "Training round"
         losses = [status["loss"] for status in statuses.values() if status["loss"] is not None]
+        if job is not None and (boosting := job.get("boosting")) is not None:
+            current, noun = boosting["rounds"] or 0, "Boosting round"
+            losses = [] if boosting["training_loss"] is None else [boosting["training_loss"]]
         details = [f"loss {mean(losses):.3f}"] if losses else []
         if len(statuses) < len(orgs):
             details.append(f"{len(orgs) - len(statuses)} offline")
         if current == 0:
             self.step("Waiting for members" if job is None else "Preprocessing", detail=", ".join(details))
             return
-        self.step(f"Training round {current}/{rounds}", current - 1, rounds, ", ".join(details))
+        self.step(f"{noun} {current}/{rounds}", current - 1, rounds, ", ".join(details))
         if not self._console.is_interactive and current >= self._next_reported_round:
-            self.say(", ".join([f"Training round {current} of {rounds}", *details]))
+            self.say(", ".join([f"{noun} {current} of {rounds}", *details]))
             self._next_reported_round = current + math.ceil(rounds / ROUND_LINES_MAX)
 
 

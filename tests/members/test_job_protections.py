@@ -80,9 +80,9 @@ async def test_at_version_1_auto_is_off_and_true_is_an_error(tmp_path):
 @pytest.mark.parametrize(
     ("recipe", "reason"),
     [
-        ({"algorithm": "trees", "depth": 6}, "this release has no algorithm 'trees'"),
-        ({"algorithm": "trees", "model": {"kind": "program", "source": "pass"}}, "program is not allowed"),
-        ({"algorithm": "trees", "privacy": {"epsilon": 4, "rounds": 1}}, "its algorithm does not apply"),
+        ({"algorithm": "other", "depth": 6}, "this release has no algorithm 'other'"),
+        ({"algorithm": "other", "model": {"kind": "program", "source": "pass"}}, "program is not allowed"),
+        ({"algorithm": "other", "privacy": {"epsilon": 4, "rounds": 1}}, "its algorithm does not apply"),
         ([1], "not plain UTF-8 JSON"),
     ],
 )

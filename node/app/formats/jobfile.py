@@ -30,7 +30,7 @@ from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
+from node.learning.spec.recipe import CLASSES_MIN, INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
 from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
@@ -286,11 +286,16 @@ def _blaming(file: Path) -> Iterator[None]:
         raise JobFileError(f"{file}: {error}") from error
 
 
-def sums_of(recipe: Recipe) -> int:
-    """The `rounds` on the ledger of a job with trees. Raises `JobFileError` if the job is too large."""
-    # Imported lazily: loads NumPy.
+def sums_of(recipe: Recipe, inherited: int = 0) -> int:
+    """The `rounds` on the ledger of a job that adds to `inherited` trees. Raises `JobFileError` if it is too large."""
+    # Imported lazily: they load NumPy.
+    from node.learning.spec.forest_codec import TREES_MAX
     from node.learning.trees.boosting import length_bound, sums_max
 
+    assert isinstance(recipe.model, Trees), "only trees count sums"
+    per_round = len(recipe.classes) if len(recipe.classes) > CLASSES_MIN else 1
+    if (trees := inherited + per_round * recipe.model.n_estimators) > TREES_MAX:
+        raise JobFileError(f"the model could have {trees:,} trees, and the limit is {TREES_MAX:,}; lower `rounds`")
     if (length := length_bound(recipe)) > WORDS_MAX:
         raise JobFileError(
             f"each sum of histograms could have {length:,} values, and the limit is {WORDS_MAX:,}; lower "

@@ -1,19 +1,23 @@
 """Builds a job that continues a finished one, with its model, feature scaling and learning-rate schedule."""
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from node.app.folder.settings import Folder
+from node.app.formats.jobfile import sums_of
 from node.app.jobs.stored_model import require_job_model
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import start_of
+from node.learning.spec.modelfile import open_forest, start_of
 from node.learning.spec.recipe import Program, Recipe, Start, canonical_json
+from node.learning.spec.trees import ESTIMATORS_MAX, Trees
 from node.ledger.contracts.training import JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
+from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import right_direction
 
 
@@ -42,26 +46,45 @@ def continued(
     start = start_of(file, recipe.next_version)
     stage_start(folder.models, file)
     start = _start_after(recipe, start, job["model_round"])
-    rounds = rounds or job["rounds"]
+    terms = JobTerms(
+        name=job["name"],
+        purpose=job["purpose"],
+        participants=tuple(OrgId(org) for org in job["participants"]),
+        rounds=rounds or job["rounds"],
+        minimum=job["minimum"],
+        recipe=b"",
+        progress_deadline_ms=job["deadline_ms"],
+        weight_cap_permille=round(1000 * job["weight_cap"]),
+    )
+    if recipe.is_trees:
+        return _with_more_trees(terms, recipe.model_copy(update={"start": start}), file, rounds, warn)
     # The new job has the same guarantee, spread over its own rounds.
-    privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": rounds})
+    privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": terms.rounds})
     metric = recipe.metric
     if metric is not None and (direction := right_direction(JobSpec.from_json(job["recipe"]).selection)):
         # Earlier releases accepted the wrong direction, with which no member could approve the new job.
         metric = metric.model_copy(update={"direction": direction})
         warn(f"The new job starts from the old one's worst model, and will {direction} `{metric.name}`.")
-    return JobTerms(
-        name=job["name"],
-        purpose=job["purpose"],
-        participants=tuple(OrgId(org) for org in job["participants"]),
-        rounds=rounds,
-        minimum=job["minimum"],
-        recipe=canonical_json(
-            recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric}).model_dump()
-        ),
-        progress_deadline_ms=job["deadline_ms"],
-        weight_cap_permille=round(1000 * job["weight_cap"]),
-    )
+    recipe = recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric})
+    return replace(terms, recipe=canonical_json(recipe.model_dump()))
+
+
+def _with_more_trees(
+    terms: JobTerms, recipe: Recipe, file: bytes, rounds: int | None, warn: Callable[[str], None]
+) -> JobTerms:
+    """The terms that add up to `rounds` boosting rounds to the model in `file`."""
+    _, forest = open_forest(file)
+    assert isinstance(recipe.model, Trees)
+    assert forest is not None, "the file has the job's recipe"
+    if (rounds or 0) > ESTIMATORS_MAX:
+        raise ContinuationError(f"rounds must be from 1 to {ESTIMATORS_MAX:,} for trees, not {rounds}")
+    count = len(terms.participants)
+    if count < SECURE_MINIMUM <= terms.minimum:
+        warn(f"The new job's histograms are not masked, because that needs {SECURE_MINIMUM} participants.")
+    model = recipe.model.model_copy(update={"n_estimators": rounds or recipe.model.n_estimators})
+    recipe = recipe.model_copy(update={"model": model})
+    sums = sums_of(recipe, len(forest.trees))
+    return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
 
 
 def participants_after(previous: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -28,12 +28,14 @@ from node.app.jobs.draft_columns import (
 from node.app.jobs.draft_leakage import with_leakage_warnings
 from node.app.jobs.draft_settings import choose_settings
 from node.app.jobs.draft_text import job_text
+from node.app.jobs.draft_trees import tree_inputs, tree_settings
 from node.base.errors import ExplainedError
 from node.base.text import unsafe_character
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import survival_labels
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
+from node.learning.spec.trees import TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL
 from node.ledger.contracts.schemas import SchemaColumn
 from node.ml.ports import LearnerError
 from node.tables import (
@@ -50,6 +52,9 @@ from node.tables import (
 )
 from node.tables.layout import is_number
 from node.tables.matching import match_names
+
+TREES_ROWS_MIN: Final = 3_000
+"""Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
 
 
 class JobDraftError(ExplainedError):
@@ -70,18 +75,28 @@ class JobDraft:
     """The column to predict; `boolean` for a column of 0 and 1."""
     event: str | None = None
     """The event column of a survival job, whose `label` is the time."""
+    is_trees: bool = False
+
+    @property
+    def suits_trees(self) -> bool:
+        """Whether trees would probably be more accurate than the drafted model."""
+        return not self.is_trees and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
         label, inputs = self.label, self.inputs
+        if self.is_trees:
+            require_trees_apply(epsilon=epsilon)
         if epsilon is not None:
             if self.event is not None:
                 raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
             label, inputs = with_range(label), tuple(map(with_range, inputs))
         taken = [column for column in inputs if column.is_taken]
-        settings = choose_settings(
-            label, taken, self.rows, is_survival=self.event is not None, is_private=epsilon is not None
-        )
+        if self.is_trees:
+            settings = tree_settings(label)
+        else:
+            is_survival, is_private = self.event is not None, epsilon is not None
+            settings = choose_settings(label, taken, self.rows, is_survival=is_survival, is_private=is_private)
         return job_text(
             label,
             inputs,
@@ -95,15 +110,26 @@ class JobDraft:
         )
 
 
+def require_trees_apply(*, event: str | None = None, epsilon: float | None = None) -> None:
+    """Raise `JobDraftError` for an option that trees cannot have."""
+    if event is not None:
+        raise JobDraftError(f"{TREES_NOT_SURVIVAL}; draft the job without --model trees or without --event")
+    if epsilon is not None:
+        raise JobDraftError(f"{TREES_NOT_PRIVATE}; draft the job without --model trees or without --epsilon")
+
+
 def draft_from_rows(
     path: Path,
     label: str,
     *,
     event: str | None = None,
+    is_trees: bool = False,
     read_as: Sequence[str] = (),
     progress: Callable[[int], None] = lambda _bytes: None,
 ) -> JobDraft:
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
+    if is_trees:
+        require_trees_apply(event=event)
     source, choice = file_source(path), parse_read_as(read_as)
     rows = open_rows(source, read_as=choice)
     label = _column_named(path.name, label, rows.names)
@@ -124,7 +150,7 @@ def draft_from_rows(
         predicted = _time_label(label, event, table, np.concatenate([batch.rows for batch in batches]))
         del seen[label], seen[event]
     inputs = [
-        from_cells(column, plain(table[name].combine_chunks()), is_survival=event is not None)
+        from_cells(column, plain(table[name].combine_chunks()), is_survival=event is not None, is_trees=is_trees)
         for name, column in seen.items()
     ]
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
@@ -135,11 +161,16 @@ def draft_from_rows(
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
     inputs, warnings = with_leakage_warnings(inputs, targets, table)
     notes = (*_relevant_notes(rows.notes, [*inputs, predicted]), *warnings)
-    return JobDraft(within_column_limit(inputs), notes, table.num_rows, predicted, event)
+    kept = within_column_limit(inputs)
+    return JobDraft(tree_inputs(kept) if is_trees else kept, notes, table.num_rows, predicted, event, is_trees)
 
 
-def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None) -> JobDraft:
+def draft_from_schema(
+    schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None, *, is_trees: bool = False
+) -> JobDraft:
     """Draft a job from a schema. Raises `JobDraftError`."""
+    if is_trees:
+        require_trees_apply(event=event)
     label = _column_named(schema, label, [column.name for column in columns])
     event = _event_named(schema, event, label, [column.name for column in columns])
     targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
@@ -148,7 +179,7 @@ def draft_from_schema(schema: str, columns: Sequence[SchemaColumn], label: str, 
     if event is not None and targets[event].kind == "categorical":
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
-    return JobDraft(within_column_limit(inputs), (), None, targets[label], event)
+    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, is_trees)
 
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:

@@ -1,8 +1,8 @@
 """Decides how a drafted job uses each column: its kind, or why it is excluded."""
 
 import math
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import numpy as np
@@ -22,7 +22,7 @@ from node.tables import (
 from node.tables.identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier
 
 TEXTS_MAX: Final = 256
-"""A text column with more distinct values is not categorical."""
+"""A text column with more distinct values is not categorical, except for trees."""
 TEXT_CHARACTERS_MAX: Final = 128
 """A column with longer values is free text."""
 ROWS_PER_CATEGORY_MIN: Final = 10
@@ -48,6 +48,8 @@ class Input:
     categories: tuple[str, ...] = ()
     rare: tuple[str, ...] = ()
     """Rare categories, which are listed only in a comment."""
+    category_rows: Mapping[str, int] = field(default_factory=dict, compare=False, repr=False)
+    """The number of rows with each category. Empty for a schema."""
     open: bool = False
     """Whether other members may have categories that these rows lack."""
     missing: tuple[int | float | str, ...] = ()
@@ -66,7 +68,7 @@ class Input:
         return not self.why_not
 
 
-def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False) -> Input:
+def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False, is_trees: bool = False) -> Input:
     """The entry for a feature column, inferred from its values."""
     if not column.values:
         return Input(column.name, why_not="all values are missing")
@@ -78,13 +80,13 @@ def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False) ->
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
         return replace(entry, why_not=reason)
-    entry = _feature(column, cells, distinct, is_survival)
+    entry = _feature(column, cells, distinct, is_survival, column.values if is_trees else TEXTS_MAX)
     return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
 
 
-def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool) -> Input:
+def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool, texts_max: int) -> Input:
     """Like `by_type`, but an integer may be a code, a count or an amount."""
-    entry = by_type(column, cells)
+    entry = by_type(column, cells, texts_max)
     if column.type != "integer":
         return entry
     if entry.kind == "boolean":
@@ -93,7 +95,7 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool) 
             return _remarked(entry, "only 0 and 1 here; if it is a count, make it numeric")
         return _remarked(_numeric(column, cells), "only 0 and 1 here, but numeric in case it is a count")
     if evidence := why_code(column, cells):
-        return _code(column, cells, evidence)
+        return _code(column, cells, evidence, texts_max)
     if entry.kind == "categorical":
         if is_named_as_count(column.name):
             return _remarked(_numeric(column, cells), "numeric, because its name suggests a count")
@@ -103,11 +105,11 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool) 
     return entry
 
 
-def _code(column: DraftColumn, cells: Any, evidence: str) -> Input:
+def _code(column: DraftColumn, cells: Any, evidence: str, texts_max: int) -> Input:
     # pandas writes 12 as 12.0 in columns with missing values.
     counts = _value_counts(pc.replace_substring_regex(as_text(cells), r"\.0+$", ""))
     reason = f"a code, not a quantity ({evidence})"
-    if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
+    if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
         advice = "group them, such as by their first digits"
         return Input(column.name, why_not=f"{reason}, with too many values for categories ({len(counts):,}); {advice}")
     return _remarked(categorical(column, counts), reason)
@@ -138,7 +140,7 @@ def without_unsafe_text(column: Input) -> Input:
     return _remarked(replace(column, categories=categories, rare=rare), f"not listed: {problem}")
 
 
-def by_type(column: DraftColumn, cells: Any) -> Input:
+def by_type(column: DraftColumn, cells: Any, texts_max: int = TEXTS_MAX) -> Input:
     """The entry that follows from the type and values of a column, whether it is a feature or the label."""
     if column.type in DATE_PARTS:
         return Input(column.name, "date", parts=DATE_PARTS[column.type], remarks=_missing_remarks(column))
@@ -146,10 +148,10 @@ def by_type(column: DraftColumn, cells: Any) -> Input:
         return Input(column.name, "boolean", remarks=_missing_remarks(column))
     if column.categories:
         return categorical(column, {category: column.rows_of(category) for category in column.categories})
-    return _numeric(column, cells) if column.type in ("integer", "number") else _text(column, cells)
+    return _numeric(column, cells) if column.type in ("integer", "number") else _text(column, cells, texts_max)
 
 
-def _text(column: DraftColumn, cells: Any) -> Input:
+def _text(column: DraftColumn, cells: Any, texts_max: int) -> Input:
     _, wrong = typed("number", cells)
     non_numeric = pc.sum(wrong).as_py() or 0
     if 2 * non_numeric < column.values:
@@ -158,7 +160,7 @@ def _text(column: DraftColumn, cells: Any) -> Input:
             column.name, why_not=f"mostly numeric, but not in {non_numeric:,} of {column.values:,} cells; {advice}"
         )
     counts = _value_counts(as_text(cells))
-    if len(counts) > min(TEXTS_MAX, column.values / ROWS_PER_CATEGORY_MIN):
+    if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
         return Input(column.name, why_not=f"probably free text (distinct values: {len(counts):,})")
     return categorical(column, counts)
 
@@ -168,8 +170,11 @@ def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
     if max(map(len, counts)) > TEXT_CHARACTERS_MAX:
         return Input(column.name, why_not=f"probably free text (values longer than {TEXT_CHARACTERS_MAX} characters)")
     common = tuple(category for category, rows in counts.items() if rows >= RARE_ROWS)
-    rare = tuple(category for category in counts if category not in common)
-    return Input(column.name, "categorical", categories=common, rare=rare, open=True, remarks=_missing_remarks(column))
+    rare = tuple(category for category, rows in counts.items() if rows < RARE_ROWS)
+    remarks = _missing_remarks(column)
+    return Input(
+        column.name, "categorical", categories=common, rare=rare, category_rows=counts, open=True, remarks=remarks
+    )
 
 
 def _numeric(column: DraftColumn, cells: Any) -> Input:

@@ -40,6 +40,7 @@ class Settings:
     """The TOML line for early stopping, or empty."""
     sections: str
     """The TOML of `[recipe.model]` and `[recipe.training]`."""
+    is_trees: bool = False
 
 
 def choose_settings(

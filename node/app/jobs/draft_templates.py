@@ -13,19 +13,22 @@ purpose = {purpose}    # data granted for a different purpose cannot be used
 rounds = {rounds}
 {patience}# participants = ["north", "south"]    # default: all members
 
-[aggregation]
-secure = "auto"    # members see only the sum of the updates; "auto" means with 4 or more participants
-# rule = "trimmed_mean"    # tolerates malicious updates, but turns secure aggregation off
-# bits = 8    # smaller updates for large models; also turns secure aggregation off
-# momentum = 0.5    # server momentum (FedAvgM)
-
-{privacy}
+{protections}
 [recipe]
 {label}
 held_out = true    # each member holds out 20% of its rows to evaluate each round's model
 seed = 0
 
 {settings}"""
+
+AGGREGATION = """\
+[aggregation]
+secure = "auto"    # members see only the sum of the updates; "auto" means with 4 or more participants
+# rule = "trimmed_mean"    # tolerates malicious updates, but turns secure aggregation off
+# bits = 8    # smaller updates for large models; also turns secure aggregation off
+# momentum = 0.5    # server momentum (FedAvgM)
+
+"""
 
 PATIENCE = "patience = 10    # early stopping: end after this many rounds without improvement\n"
 
@@ -93,3 +96,22 @@ learning_rate = {rate}
 learning_rate_decay = 0.95
 momentum = 0.8
 """
+
+TREE_PATIENCE = "patience = {rounds}    # early stopping: end after this many rounds without a lower validation loss\n"
+TREE_PROTECTIONS = """\
+# Trees grow from the sum of all participants' histograms, which is masked with 3 or more participants.
+# Histograms reveal more than averaged updates do, including the labels of single rows. See docs/trees.md.
+"""
+TREES = """\
+[recipe.model]    # the settings have XGBoost's names; see docs/reference/job-file.md#trees
+kind = "trees"    # gradient-boosted trees: each of the `rounds` adds a tree, or one per class
+max_depth = {max_depth}    # each further level doubles what members send
+learning_rate = {learning_rate}
+colsample_bytree = {colsample_bytree}    # the share of the features that each tree may use
+"""
+POSITIVE_WEIGHT = "# scale_pos_weight = 5    # the weight of positive rows\n"
+CLASS_WEIGHTS = "# class_weights = {{ {name} = 5 }}    # other classes have weight 1\n"
+TREES_SUGGESTION = (
+    "On a table of this size, gradient-boosted trees are often more accurate. To draft them, add --model trees. Their "
+    "histograms reveal more about your rows than this job's updates do; see docs/trees.md."
+)

@@ -34,7 +34,7 @@ def job_text(
         purpose=quoted(purpose),
         rounds=settings.rounds,
         patience=settings.patience,
-        privacy=privacy,
+        protections=templates.TREE_PROTECTIONS if settings.is_trees else templates.AGGREGATION + privacy,
         label=_label_lines(label, event),
         settings=settings.sections,
     )

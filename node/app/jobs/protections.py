@@ -17,6 +17,8 @@ TOPICS: Final = {
     "privacy": "Differential privacy",
     "reproducible": "Reproducible training",
     "learned": "What others learn",
+    "groups": "Small groups",
+    "dropouts": "Dropouts",
     "start": "Early start",
     "budget": "Privacy budget",
 }
@@ -69,6 +71,31 @@ EARLY_START: Final = (
 BUDGET: Final = (
     "Approving charges the data set's budget. For a file or a data set without a budget, nothing is charged."
 )
+TREES_MASKED: Final = (
+    "On. Participants see only the sum of all {count} members' histograms, unless {colluders} of them collude. Masks "
+    "hide which member a row belongs to, not what it contains. A value that only you have gives you away, and so "
+    "does comparing this job with one that lacks only you."
+)
+TREES_UNMASKED: Final = (
+    "Off. Masks need three participants. With two, each sees the other's histograms, so nothing hides whose rows they "
+    "describe."
+)
+LEARN_HISTOGRAMS: Final = (
+    "Participants see exact histograms of the pooled rows for every node of every tree, which reveal more than "
+    "averaged updates do. In tests, a fifth of the non-empty cells held a single row, whose gradient reveals its "
+    "label. Over many trees, participants can piece together rows."
+)
+LEARN_TREES: Final = (
+    "They also get the model, the pooled losses, quantiles and category counts, and coarse statistics of your columns."
+)
+LEARN_TREE_WEIGHT: Final = "Your column {weight} weights the rows, so the histograms can reveal its values too."
+TREES_SMALL_GROUPS: Final = (
+    "Not protected. FedAvg jobs leave out labels and values that fewer than {rows} of your rows have, but histograms "
+    "count every row."
+)
+TREES_DROPOUTS: Final = (
+    "Not tolerated. Every sum needs all participants, so the job waits while one is offline, and fails if one leaves."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +115,8 @@ class Protection:
 
 def privacy_as_json(job: JobView) -> shapes.Privacy | None:
     """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
-    privacy = JobSpec.lenient(job.terms.recipe).privacy
+    spec = JobSpec.lenient(job.terms.recipe)
+    privacy = None if spec.is_trees else spec.privacy
     if privacy is None or privacy.cost != job.privacy_cost or privacy.rounds < job.terms.rounds:
         return None
     return {"epsilon": privacy.epsilon, "delta": privacy.delta, "max_grad_norm": privacy.max_grad_norm}
@@ -97,6 +125,8 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     spec = JobSpec.from_json(job["recipe"])
+    if spec.is_trees:
+        return _describe_trees(job, spec)
     lines = [_secure(job), _robust(job), _private(job, spec)]
     if spec.is_reproducible and spec.claims_program and not job["privacy"]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
@@ -105,6 +135,27 @@ def describe(job: shapes.Job) -> list[Protection]:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
     return [*lines, Protection("budget", (BUDGET,))] if job["privacy"] else lines
+
+
+def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
+    """Trees apply neither a robust rule nor noise, whatever the terms claim."""
+    count, is_masked = len(job["participants"]), job["aggregation"]["secure"]
+    secure = SINGLE_PARTICIPANT if count == 1 else TREES_MASKED if is_masked else TREES_UNMASKED
+    claims_privacy = job["privacy_cost"] is not None or spec.claims_privacy
+    learned = [LEARN_ROWS, LEARN_HISTOGRAMS, LEARN_TREES]
+    learned += [LEARN_CATEGORIES] * (spec.has_open_columns and not spec.claims_start)
+    learned += [LEARN_SPLIT] * (spec.split_column is not None) + [LEARN_TREE_WEIGHT] * (spec.weight_column is not None)
+    values = {"count": count, "colluders": count - 1, "rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX}
+    lines = {
+        "secure": [secure],
+        "robust": [ROBUST_OFF_MASKED if is_masked else ROBUST_OFF],
+        "privacy": [PRIVACY_INVALID if claims_privacy else PRIVACY_OFF],
+        "learned": learned,
+        "groups": [TREES_SMALL_GROUPS],
+        "dropouts": [TREES_DROPOUTS],
+    }
+    columns = {"split": spec.split_column, "weight": spec.weight_column}
+    return [Protection(topic, tuple(sentences), {**values, **columns}) for topic, sentences in lines.items()]
 
 
 def _secure(job: shapes.Job) -> Protection:

@@ -6,8 +6,11 @@ from pathlib import Path
 from node.base.types import OrgId
 from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
+from node.learning.data.holdout import split_holdout
 from node.learning.data.table import Floats, Rows
+from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.program.seeding import round_secret
+from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import write_model
 from node.learning.spec.preprocessing import Preprocessing, write_preprocessing
@@ -23,9 +26,15 @@ def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> byt
     """Train one model on all files in `data`, and return the model file. Raises `LearnerError`.
 
     Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups
-    are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored.
+    are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored. Trees stop early as
+    in a job, so they don't train on the validation rows.
     """
-    recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe.model_copy(update={"privacy": None}))
+    recipe = JobSpec.parse(recipe_json).recipe
+    if recipe.is_trees:
+        splits = [split_holdout(recipe, read_all_rows(recipe, [path]), path, b"") for path in data]
+        preprocessing, forest = train_trees(recipe, splits, rounds)
+        return write_model(write_preprocessing(preprocessing), encode_forest(forest))
+    recipe, start = with_start_file(recipe.model_copy(update={"privacy": None}))
     rows = read_all_rows(recipe, data)
     preprocessing, parameters = initial_model(recipe, start, rows)
     features, labels = features_of(preprocessing, rows), labels_of(preprocessing, rows)

@@ -18,7 +18,7 @@ from node.base.types import OrgId
 from node.learning.data.additions import max_growth
 from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
-from node.learning.data.holdout import local_test_mask
+from node.learning.data.holdout import group_hashes, local_test_mask, tuning_mask
 from node.learning.data.split import split_groups, split_rows
 from node.learning.data.summary import summarize
 from node.learning.data.survival import times_and_events
@@ -26,10 +26,12 @@ from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import predict_warnings, probability_warnings
+from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.devices import describe_device
 from node.learning.program.instance import unsaved_buffer_notes
 from node.learning.spec.columns import Survival
+from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import fine_spans
 from node.learning.spec.preprocessing import pooled_layers, prepare, write_preprocessing
@@ -40,8 +42,22 @@ from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import check_private_program, predict_each
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.start_model import with_start_file
+from node.learning.trees.boosting import length_bound
+from node.learning.trees.importance import importances
 from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision, precision_notes, precision_report
+
+
+@dataclass(frozen=True, slots=True)
+class Boosted:
+    """The trees of a dry run."""
+
+    rounds: int
+    """The boosting rounds that ran before the limit or early stopping."""
+    kept_rounds: int
+    """The boosting rounds in the model."""
+    importances: Mapping[str, float]
+    """Each feature's share of the gain, in descending order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +74,9 @@ class Trial:
     told: Blob
     """The statistics that the other participants would receive."""
     update_values: int
-    """Number of values in an update if every declared category gets a feature."""
+    """Number of values in an update if every declared category gets a feature; for trees, a bound on a sum's."""
     update_norm: float
-    """The largest L2 norm of any round's update."""
+    """The largest L2 norm of any round's update; 0 for trees."""
     notes: tuple[str, ...]
     """The notes that approving the job would print."""
     outside: Mapping[str, str]
@@ -75,6 +91,8 @@ class Trial:
     """The number of held-out rows of each class. Empty unless each row has one class."""
     device: str = "cpu"
     """Describes the device that it trained on."""
+    boosted: Boosted | None = None
+    """Set for trees."""
 
     @property
     def auc_error(self) -> float | None:
@@ -100,13 +118,15 @@ def try_job(
     `progress` is called with the number of each completed round. `max_update` is that of a secure or private job.
     Raises `LearnerError` if the job cannot train on this data.
     """
+    if JobSpec.parse(recipe_json).is_trees:
+        return _try_trees(recipe_json, data, rounds, progress)
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     rows = read_rows(recipe, data, labelled=True)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows)
     check_private_program(recipe, rows)
-    train_rows, test_rows = _split(recipe, rows, data)
+    train_rows, test_rows = map(rows.part, _split(recipe, rows, data))
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, initial = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
@@ -165,13 +185,46 @@ def try_job(
     )
 
 
-def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[Rows, Rows]:
-    """Hold out rows by group or time if the job does, or else a quarter of each class.
+def _try_trees(recipe_json: bytes, data: Path, rounds: int, progress: Callable[[int], None]) -> Trial:
+    """Early stopping gets validation rows of its own, so that the test rows select nothing."""
+    recipe = JobSpec.parse(recipe_json).recipe
+    rows = read_rows(recipe, data, labelled=True)
+    summary, (blob,) = summarize(recipe_json, data, loaded=rows)
+    train, test = _split(recipe, rows, data)
+    is_training, validation_rows = np.isin(np.arange(rows.count), train), None
+    if recipe.held_out:
+        is_validation = tuning_mask(recipe, data, group_hashes(recipe, rows, data, b""), is_training)
+        if (is_training & ~is_validation).any():
+            is_training, validation_rows = is_training & ~is_validation, rows.part(np.flatnonzero(is_validation))
+    train_rows, test_rows, started_s = rows.part(np.flatnonzero(is_training)), rows.part(test), time.monotonic()
+    try:
+        preprocessing, forest = train_trees(recipe, [(train_rows, validation_rows)], rounds, progress)
+    except LearnerError as error:
+        raise LearnerError(f"{error} This run used only your rows; a job pools those of all participants.") from error
+    elapsed_s, finished = time.monotonic() - started_s, len(forest.training_loss) - 1
+    return Trial(
+        rows=summary["rows"],
+        trained_on=train_rows.count,
+        held_out=evaluate_rows(preprocessing, encode_forest(forest), test_rows),
+        round_s=elapsed_s / max(1, finished),
+        told=read_blob(recipe, blob),
+        update_values=length_bound(recipe),
+        update_norm=0.0,
+        notes=(*summary["reading"], *summary["notes"]),
+        outside=summary["outside"],
+        class_rows=_class_rows(recipe, test_rows),
+        boosted=Boosted(finished, forest.rounds, {entry.feature: entry.share for entry in importances(forest)}),
+    )
 
-    Events and censored rows count as classes.
+
+def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[list[int], list[int]]:
+    """Return the positions of the training rows and of the test rows.
+
+    Holds out rows by group or time if the job does, or else a quarter of each class. Events and censored rows count as
+    classes.
     """
     if rows.examples is not None and (own := rows.examples.own_split()) is not None:
-        return rows.part(np.flatnonzero(~own).tolist()), rows.part(np.flatnonzero(own).tolist())
+        return np.flatnonzero(~own).tolist(), np.flatnonzero(own).tolist()
     is_test = None
     if not isinstance(recipe.held_out, bool):
         is_test = local_test_mask(data, recipe.held_out)
@@ -186,7 +239,7 @@ def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[Rows, Rows]:
         train, test = split_rows(rows.labels.tolist() if rows.labels is not None and has_classes else [0] * rows.count)
     if not test:
         raise LearnerError("Too few rows or groups to hold any out for evaluation.")
-    return rows.part(train), rows.part(test)
+    return train, test
 
 
 def _class_rows(recipe: Recipe, rows: Rows) -> tuple[int, ...]:

@@ -1,8 +1,8 @@
 """`scripts/bench-drafts`: an unedited draft, trained by real daemons, compared with gradient boosting.
 
 The member with the most rows drafts the job. Every score is the R² or AUC on test rows that no member has, and the mean
-over the seeds. A seed chooses the initial model and the order of the rows; each member's secret chooses its held-out
-rows, so the scores vary a little between runs.
+over the seeds. A seed chooses the initial model and the order of the rows, or the features of each tree. Each member's
+secret chooses its held-out rows, so the scores vary a little between runs.
 """
 
 import argparse
@@ -11,15 +11,18 @@ import io
 import json
 import shutil
 import sys
+import time
 import tomllib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import mean
 
+import pyarrow as pa
 from rich.console import Console
 
 from node.app.jobs.draft import draft_from_rows
 from node.base.errors import EXPLAINED
+from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.job import JobSpec
@@ -29,7 +32,11 @@ from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve, settle, watch
 from node.local.screen import Screen
 from node.local.signals import until_signalled
+from node.operator.shapes import JobSummary
 from tests.tools.bench.boosting import boosting_score
+
+POLL_S = 2.0
+"""Polling more often would take CPU time from the daemons."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,36 +64,51 @@ def scenario_split(root: Path, name: str) -> Split:
     return Split(name, scenario.label, {each.org: each.train for each in shares}, [each.held_out for each in shares])
 
 
+def merged(root: Path, split: Split, count: int) -> Split:
+    """The same rows among at most `count` members: the smallest ones become one."""
+    if len(split.members) <= count:
+        return split
+    tables = {org: read_table(path) for org, path in split.members.items()}
+    orgs = sorted(tables, key=lambda org: -tables[org].num_rows)
+    kept, path = orgs[:count], root / f"merged{split.members[orgs[count - 1]].suffix}"
+    write_table(pa.concat_tables([tables[org] for org in orgs[count - 1 :]]), path)
+    return replace(split, members={org: split.members[org] for org in kept} | {kept[-1]: path})
+
+
 def main(description: str) -> None:
     """Parse the options, and print one row of scores per table."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("tables", nargs="+", metavar="TABLE", help="a built-in scenario, or FOLDER:LABEL")
     parser.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2], help="default: 0 1 2")
+    parser.add_argument("--model", choices=["trees"], help="as for lepton job new")
+    parser.add_argument("--members", type=int, choices=range(1, 65), metavar="N", help="merge the smallest to leave N")
+    parser.add_argument("--rounds", type=int, help="override the draft's rounds, to try the script")
     options = parser.parse_args()
     try:
-        asyncio.run(until_signalled(_run(options.tables, options.seeds), "bench-drafts"))
+        asyncio.run(until_signalled(_run(options), "bench-drafts"))
     except EXPLAINED as error:
         sys.exit(f"bench-drafts: {error}")
 
 
-async def _run(tables: list[str], seeds: list[int]) -> int:
-    print("| table | federated | boosting, largest member alone | boosting, centralized | each seed |")
-    for table in tables:
+async def _run(options: argparse.Namespace) -> int:
+    print("| table | federated | boosting, largest member alone | boosting, centralized | each seed |", flush=True)
+    for table in options.tables:
         root = root_of(None, "bench-drafts")
         folder, _, label = table.partition(":")
         split = split_in(Path(folder), label) if label else scenario_split(root, table)
-        print(await _measure(root, split, seeds), flush=True)
+        print(await _measure(root, merged(root, split, options.members or len(split.members)), options), flush=True)
         # A run that failed leaves its folder behind, for the logs.
         shutil.rmtree(root)
     return 0
 
 
-async def _measure(root: Path, split: Split, seeds: list[int]) -> str:
+async def _measure(root: Path, split: Split, options: argparse.Namespace) -> str:
+    seeds = options.seeds
     largest = max(split.members.values(), key=lambda path: read_table(path).num_rows)
-    draft = draft_from_rows(largest, split.label)
+    draft = draft_from_rows(largest, split.label, is_trees=options.model == "trees")
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     recipe = JobSpec.parse(json.dumps(job["recipe"]).encode()).recipe
-    scores = [judge(model, split.test).headline for model in await _train(root, split, job, seeds)]
+    scores = await _train(root, split, job | {"rounds": options.rounds or job["rounds"]}, seeds)
     alone, centralized = (
         mean(boosting_score(recipe, files, split.test, seed) for seed in seeds)
         for files in ([largest], list(split.members.values()))
@@ -96,9 +118,9 @@ async def _measure(root: Path, split: Split, seeds: list[int]) -> str:
     return f"| {name} | {mean(scores):.4f} | {alone:.4f} | {centralized:.4f} | {each} |"
 
 
-async def _train(root: Path, split: Split, job: dict, seeds: list[int]) -> list[bytes]:
-    """Run the job once per seed on one network, and return the model files."""
-    cluster, shares, models = ProcessCluster(root, list(split.members)), [], []
+async def _train(root: Path, split: Split, job: dict, seeds: list[int]) -> list[float]:
+    """Run the job once per seed on one network, and return the scores. Each is reported as soon as it is known."""
+    cluster, shares, scores = ProcessCluster(root, list(split.members)), [], []
     await asyncio.to_thread(cluster.found, split.name)
     for org, path in split.members.items():
         (cluster.folder(org) / "data").mkdir(exist_ok=True)
@@ -109,8 +131,19 @@ async def _train(root: Path, split: Split, job: dict, seeds: list[int]) -> list[
             for seed in seeds:
                 (root / "job.json").write_text(json.dumps(job | {"recipe": job["recipe"] | {"seed": seed}}))
                 proposed = await propose_and_approve(cluster, root / "job.json", shares, job["rounds"], screen)
-                await watch(cluster, proposed, job["rounds"], screen)
-                models.append((await settle(cluster, proposed)).model)
+                approved_s = time.monotonic()
+                await watch(cluster, proposed, job["rounds"], screen, poll_s=POLL_S)
+                ended = await settle(cluster, proposed)
+                run = f"{_describe(ended.job)}, {time.monotonic() - approved_s:.0f} s"
+                scores.append(judge(ended.model, split.test).headline)
+                print(f"{split.name}, seed {seed}: {scores[-1]:.4f} ({run})", file=sys.stderr, flush=True)
     finally:
         cluster.stop()
-    return models
+    return scores
+
+
+def _describe(job: JobSummary) -> str:
+    members = f"{len(job['participants'])} members, {'masked' if job['aggregation']['secure'] else 'not masked'}"
+    if (boosting := job["boosting"]) is None:
+        return f"{members}, {job['training_round']} rounds"
+    return f"{members}, best round {boosting['best_round']} of {boosting['rounds']}, {job['training_round']} sums"

@@ -1,5 +1,6 @@
 """`job continue` takes up the learning-rate schedule at the round of the model that it starts from."""
 
+import hashlib
 import json
 
 import numpy as np
@@ -16,6 +17,7 @@ from node.learning.spec.preprocessing import read_preprocessing, write_preproces
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
+from node.learning.trees.boosting import sums_max
 from node.ml.ports import LearnerError
 
 RECORDING = """
@@ -43,7 +45,7 @@ def recipe(model, decay=0.5):
     return json.dumps({"label": "ill", "columns": columns, "model": model, "training": training, "seed": 0}).encode()
 
 
-def terms_after(model, model_round, data, **fields):
+def terms_after(model, model_round, data, more=None, warn=print, **fields):
     """The terms that continue a job of ten rounds, whose best model is from `model_round`."""
     path = data.with_name("model.safetensors")
     path.write_bytes(model)
@@ -52,7 +54,7 @@ def terms_after(model, model_round, data, **fields):
         **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
         "recipe": read_preprocessing(open_model(model)[0]).recipe.model_dump(),
     }
-    return continued(job | fields, Folder(data.parent), None)
+    return continued(job | fields, Folder(data.parent), more, warn)
 
 
 def test_zero_rounds_are_rejected_instead_of_meaning_the_default(tmp_path):
@@ -129,3 +131,26 @@ def test_participants_are_added_and_removed_only_explicitly():
     for added, removed in (["a", "c"], []), ([], ["c"]), (["a"], ["a"]), ([], ["a", "b"]):
         with pytest.raises(ContinuationError):
             participants_after(["a", "b"], added, removed)
+
+
+TREES = {"label": "ill", "columns": [{"kind": "numeric", "name": "age"}], "seed": 0}
+TREES["model"] = {"kind": "trees", "min_child_weight": 1}
+
+
+@pytest.mark.parametrize(("more", "expected"), [(None, 2), (7, 7)])
+def test_a_continued_tree_job_adds_boosting_rounds_and_needs_all_its_participants(data, more, expected):
+    model = train_baseline(json.dumps(TREES).encode(), [data], 2)
+
+    terms = terms_after(model, 13, data, more, participants=["east", "west"])
+
+    following = JobSpec.parse(terms.recipe).recipe
+    assert (following.model.n_estimators, terms.rounds, terms.minimum) == (expected, sums_max(following), 2)
+    assert following.start.sha256 == hashlib.sha256(model).hexdigest()
+
+
+def test_continuing_trees_with_too_few_participants_for_masks_warns(data):
+    model, warnings = train_baseline(json.dumps(TREES).encode(), [data], 2), []
+
+    terms_after(model, 13, data, warn=warnings.append, participants=["east", "west"], minimum=3)
+
+    assert warnings == ["The new job's histograms are not masked, because that needs 3 participants."]

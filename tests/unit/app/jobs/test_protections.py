@@ -120,3 +120,26 @@ def test_unmasked_updates_are_listed_as_raw_or_noisy():
     assert "your updates, but only after you have added noise" in private["learned"]
     assert "your raw updates" in summary(ROBUST)["learned"]
     assert "updates" not in summary(SECURE)["learned"]
+
+
+TREES = {"model": {"kind": "trees"}, "columns": [{"open": True}], "held_out": True, "weight": "cost"}
+
+
+def test_a_tree_job_says_what_histograms_reveal():
+    lines = summary(SECURE, minimum=4, recipe=TREES)
+
+    assert "hide which member a row belongs to, not what it contains" in lines["secure"]
+    assert all(words in lines["learned"] for words in ("a single row", "piece together", "open columns", "cost"))
+    assert "validation scores" not in lines["learned"]
+    assert lines["groups"].startswith("Not protected.")
+    assert "needs all participants" in lines["dropouts"]
+
+
+def test_two_members_of_a_tree_job_see_each_others_histograms():
+    assert "nothing hides" in summary(count=2, minimum=2, recipe=TREES)["secure"]
+
+
+def test_a_tree_job_never_claims_privacy_or_robustness():
+    lines = summary(ROBUST, recipe=TREES | PRIVATE, cost=cost_of(4.0))
+
+    assert (lines["privacy"][:8], lines["robust"][:4]) == ("Invalid.", "Off.")

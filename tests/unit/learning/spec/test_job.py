@@ -130,7 +130,7 @@ def test_lenient_properties_tolerate_any_field_values(changes):
     read_every_property(JobSpec.from_json(FULL | changes))
 
 
-@pytest.mark.parametrize("change", [{"newer": 1}, {"seed": -1}, {"algorithm": "trees"}, {"recipe": PLAIN}])
+@pytest.mark.parametrize("change", [{"newer": 1}, {"seed": -1}, {"algorithm": "other"}, {"recipe": PLAIN}])
 def test_invalid_or_newer_field_hides_neither_program_nor_privacy(change):
     spec = JobSpec.from_json(FULL | change)
 

@@ -1,0 +1,69 @@
+"""Adapts a draft to gradient-boosted trees, which need no transforms and accept many categories."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from node.app.formats.schemafile import quoted
+from node.app.jobs import draft_templates as templates
+from node.app.jobs.draft_columns import Input
+from node.app.jobs.draft_settings import Settings
+from node.learning.spec.columns import CATEGORIES_MAX
+from node.learning.spec.recipe import canonical_json
+from node.learning.spec.trees import TREES, Trees
+
+PATIENCE: Final = 40
+LISTED_BYTES_MAX: Final = 16 * 1024
+"""Limit on the categories of all columns together: half of what the ledger accepts as a recipe."""
+LISTED_MIN: Final = 8
+"""The number of categories that a column may list, even if that exceeds `LISTED_BYTES_MAX`."""
+RARE_NAMED_MAX: Final = 10
+"""A comment names a column's unlisted categories if it has at most this many, and otherwise counts them."""
+
+
+def tree_settings(label: Input) -> Settings:
+    """The default settings, with those that are worth tuning written out."""
+    defaults, weights = Trees(kind=TREES), ""
+    if label.kind == "boolean":
+        weights = templates.POSITIVE_WEIGHT
+    elif label.kind == "categorical":
+        weights = templates.CLASS_WEIGHTS.format(name=quoted((*label.categories, *label.rare)[-1]))
+    sections = templates.TREES.format_map(defaults.model_dump()) + weights
+    return Settings(defaults.n_estimators, templates.TREE_PATIENCE.format(rounds=PATIENCE), sections, is_trees=True)
+
+
+def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
+    """The columns without transforms, and with as many of their most common categories as fit into a recipe."""
+    limit = CATEGORIES_MAX
+    while True:
+        columns = tuple(_most_common(_as_written(column), limit) for column in inputs)
+        size = len(canonical_json([column.categories for column in columns if column.is_taken]))
+        if size <= LISTED_BYTES_MAX or limit <= LISTED_MIN:
+            return columns
+        limit //= 2
+
+
+def _as_written(column: Input) -> Input:
+    """Neither skew nor a missing-value sentinel harms a split, so the draft doesn't guess at them."""
+    if column.kind != "numeric" or not column.missing:
+        return replace(column, transform="")
+    (sentinel,) = column.missing
+    advice = f"{sentinel} is a repeated outlier; if it means missing, add: missing = [{sentinel}]"
+    remarks = tuple(advice if remark.startswith(f"{sentinel} ") else remark for remark in column.remarks)
+    return replace(column, transform="", missing=(), remarks=remarks)
+
+
+def _most_common(column: Input, limit: int) -> Input:
+    """A closed column, as from a schema, keeps all its categories."""
+    if not column.open:
+        return column
+    kept = set(sorted(column.categories, key=lambda name: -column.category_rows[name])[:limit])
+    unlisted = len(column.categories) - len(kept) + len(column.rare)
+    if len(kept) == len(column.categories) and unlisted <= RARE_NAMED_MAX:
+        return column
+    return replace(
+        column,
+        categories=tuple(name for name in column.categories if name in kept),
+        rare=(),
+        remarks=(f"less common categories that are not listed: {unlisted:,}", *column.remarks),
+    )

@@ -1,0 +1,231 @@
+"""`lepton job new`: draft a job file, without a daemon."""
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from node.api import Member
+from node.app.jobs.draft_program import require_replaceable
+from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
+from node.cli.common import CommandError, MemberFolder, call_member, console, print_note, print_table, write_out
+from node.cli.draft_options import (
+    ExtraFiles,
+    ModelName,
+    NodeConfig,
+    ReadAs,
+    RunConfig,
+    ScriptArguments,
+    reject_arguments,
+    reject_options,
+)
+from node.cli.progress import byte_bar
+from node.cli.table import print_notes
+from node.learning.spec.trees import TREES
+from node.ledger.contracts.training import PARTICIPANTS_MAX
+
+if TYPE_CHECKING:
+    # For annotations only: loads pyarrow.
+    from node.app.jobs.draft_columns import Input
+
+
+@dataclass(frozen=True, slots=True)
+class _Target:
+    """The options that every kind of draft has."""
+
+    out: Path
+    name: str
+    purpose: str
+    force: bool
+
+
+def new(
+    context: typer.Context,
+    label: Annotated[
+        str | None, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")
+    ] = None,
+    table: Annotated[str | None, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")] = None,
+    arguments: ScriptArguments = None,
+    event: Annotated[
+        str | None,
+        typer.Option(help="Draft a Cox survival model: this column is 1 (event) or 0 (censored); --label is the time."),
+    ] = None,
+    model: Annotated[
+        ModelName | None,
+        typer.Option(help="Draft gradient-boosted trees. Default: a linear model or an MLP, by the table's size."),
+    ] = None,
+    schema: Annotated[
+        str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")
+    ] = None,
+    out: Annotated[Path, typer.Option("--out", "-o", help="The job file to write.")] = Path("job.toml"),
+    name: Annotated[str | None, typer.Option(help="The job name that other members see.")] = None,
+    purpose: Annotated[str | None, typer.Option(help="What the model will be used for.")] = None,
+    epsilon: Annotated[
+        float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
+    ] = None,
+    read_as: ReadAs = None,
+    script: Annotated[Path | None, typer.Option(help="Draft from this training script instead. Needs --data.")] = None,
+    flower: Annotated[Path | None, typer.Option(help="Draft from the Flower app in this folder instead.")] = None,
+    members: Annotated[
+        int | None,
+        typer.Option(min=1, max=PARTICIPANTS_MAX, help="With --flower: the number of participants, for FedTrimmedAvg."),
+    ] = None,
+    data: Annotated[Path | None, typer.Option(help="Your data, instead of the argument.")] = None,
+    file: ExtraFiles = None,
+    run_config: RunConfig = None,
+    node_config: NodeConfig = None,
+    force: Annotated[
+        bool, typer.Option("--force", help="Replace an earlier draft, including your edits to its job file.")
+    ] = False,
+) -> None:
+    """Draft a job file from a table, a schema, a training script or a Flower app.
+
+    Nothing is published. Review and edit the draft before you propose it.
+
+    Example: lepton job new rows.csv --label disease --out job.toml
+
+    Example: lepton job new rows.csv --label late --model trees
+
+    Example: lepton job new rows.csv --label disease --epsilon 4 --out private.toml
+
+    Example: lepton job new rows.csv --label days --event died
+
+    Example: lepton job new --schema cleveland/heart --label disease
+
+    Example: lepton job new --script train.py --data ./images -- --lr 0.01
+
+    Example: lepton job new --flower ./my-app --out job.toml
+    """
+    target = _Target(out, name or "", purpose or "", force)
+    if script is not None:
+        reject_options("a table", label=label, event=event, model=model, schema=schema, read_as=read_as)
+        reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
+        if flower is not None:
+            raise CommandError("specify either --script or --flower")
+        _reject_epsilon("a script", epsilon)
+        _from_script(target, script, data, [] if table is None else [table, *(arguments or ())], file or ())
+        return
+    reject_arguments(arguments)
+    if table is not None and data is not None:
+        raise CommandError("name your data either as the argument or with --data")
+    path = data if table is None else Path(table)
+    if flower is not None:
+        _reject_epsilon("a Flower app", epsilon)
+        reject_options("a table", model=model)
+        if label or event or schema or read_as:
+            raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
+        _from_flower(target, flower, path, members, file or (), run_config or (), node_config or ())
+        return
+    reject_options("--script or --flower", file=file)
+    reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
+    if label is None:
+        raise typer.BadParameter("name the column to predict", param_hint="'--label'")
+    if (path is None) == (schema is None):
+        raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
+    _from_table(context.obj, target, path, schema or "", label, event, model, epsilon, read_as or ())
+
+
+def _reject_epsilon(subject: str, epsilon: float | None) -> None:
+    if epsilon is not None:
+        raise CommandError(f"{subject} has its own training loop, so it cannot be private; remove --epsilon")
+
+
+def _from_table(
+    folder: MemberFolder,
+    target: _Target,
+    path: Path | None,
+    schema: str,
+    label: str,
+    event: str | None,
+    model: ModelName | None,
+    epsilon: float | None,
+    read_as: Sequence[str],
+) -> None:
+    # Imported lazily: loads pyarrow.
+    from node.app.jobs.draft import require_trees_apply
+
+    if model is not None:
+        require_trees_apply(event=event, epsilon=epsilon)
+    out, kind = target.out, None if model is None else TREES
+    require_replaceable(out, force=target.force)
+    with byte_bar("reading") as bar:
+        draft = call_member(
+            folder,
+            lambda member: member.jobs.draft(
+                path, label=label, event=event, model=kind, schema=schema, read_as=read_as, progress=bar
+            ),
+        )
+    print_notes(draft.job.notes)
+    write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
+    print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
+    if epsilon is not None:
+        print_note(PUBLIC_KNOWLEDGE)
+    elif draft.job.suits_trees:
+        print_note(TREES_SUGGESTION)
+    # Validate after writing, so that a draft that exceeds a limit is there to be edited.
+    Member(folder.dir, say=print_note).jobs.read(out)
+    _print_next_step(out, path or "FILE")
+
+
+def _draft_row(column: "Input") -> tuple[str, str, str]:
+    if not column.is_taken:
+        return column.name, "excluded", column.why_not
+    notes = [f"rare categories commented out: {len(column.rare)}"] * bool(column.rare)
+    notes += [f"treated as missing: {', '.join(map(str, column.missing))}"] * bool(column.missing)
+    return column.name, column.kind, "; ".join([*notes, *column.remarks])
+
+
+def _from_script(target: _Target, script: Path, data: Path | None, words: list[str], files: Sequence[Path]) -> None:
+    if data is None:
+        raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
+    # Imported lazily: loads torch.
+    from node.app.jobs.script import draft_script
+
+    out = target.out
+    draft = draft_script(
+        script, out, data, words, files=files, force=target.force, name=target.name, purpose=target.purpose
+    )
+    summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
+    summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
+    print_table(f"training script in {out}", ["", ""], summary)
+    print_notes(draft.notes)
+    _print_next_step(out, data)
+
+
+def _from_flower(
+    target: _Target,
+    app: Path,
+    data: Path | None,
+    members: int | None,
+    files: Sequence[Path],
+    run_config: Sequence[str],
+    node_config: Sequence[str],
+) -> None:
+    # Imported lazily: loads torch.
+    from node.app.jobs.flower import draft_flower
+
+    out = target.out
+    draft = draft_flower(
+        app,
+        out,
+        data=data,
+        members=members,
+        name=target.name,
+        purpose=target.purpose,
+        files=files,
+        run_config=run_config,
+        node_config=node_config,
+        force=target.force,
+    )
+    summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
+    print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])
+    print_table("differences from Flower", [""], [(difference,) for difference in draft.differences])
+    _print_next_step(out, data or "PATH")
+
+
+def _print_next_step(out: Path, data: Path | str) -> None:
+    advice = f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data}"
+    console.print(advice, markup=False, soft_wrap=True)

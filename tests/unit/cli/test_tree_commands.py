@@ -1,0 +1,83 @@
+"""`lepton job new` and `check` with gradient-boosted trees."""
+
+import json
+
+import numpy as np
+import pytest
+from typer.testing import CliRunner
+
+from node.app.jobs.draft import TREES_ROWS_MIN
+from node.cli.common import console
+from node.cli.main import lepton
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    monkeypatch.setattr(console, "_width", 200)
+    monkeypatch.chdir(tmp_path)
+    return lambda command: CliRunner().invoke(lepton, ["--dir", str(tmp_path), *command.split()])
+
+
+def write_rows(folder, count):
+    """The label depends only on the age, and has noise."""
+    random = np.random.default_rng(0)
+    age, noise = random.integers(20, 80, count), random.integers(0, 50, count)
+    ill = (age > 50) ^ (random.random(count) < 0.1)
+    lines = (f"{one},{other},{label:d}\n" for one, other, label in zip(age, noise, ill.tolist(), strict=True))
+    (folder / "rows.csv").write_text("age,noise,ill\n" + "".join(lines))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rows", "options", "is_suggested"),
+    [
+        (TREES_ROWS_MIN + 1, "", True),
+        (TREES_ROWS_MIN, "", False),
+        (TREES_ROWS_MIN + 1, "--epsilon 4", False),
+        (TREES_ROWS_MIN + 1, "--model trees", False),
+    ],
+)
+def test_trees_are_suggested_for_a_large_table_where_they_apply(run, tmp_path, rows, options, is_suggested):
+    write_rows(tmp_path, rows)
+
+    result = run(f"job new rows.csv --label ill {options}")
+
+    assert result.exit_code == 0
+    assert ("add --model trees. Their histograms reveal more" in " ".join(result.output.split())) == is_suggested
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("rows.csv --label ill --epsilon 4", "cannot be differentially private"),
+        ("rows.csv --label age --event ill", "cannot predict survival"),
+        ("--script train.py --data rows.csv", "--model applies only to a table"),
+        ("--flower app", "--model applies only to a table"),
+    ],
+)
+def test_options_that_exclude_trees_are_rejected_before_anything_is_read(run, tmp_path, options, message):
+    result = run(f"job new {options} --model trees")
+
+    assert message in f"{result.output} {result.exception}"
+    assert not (tmp_path / "job.toml").exists()
+
+
+@pytest.mark.slow
+def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
+    write_rows(tmp_path, 1200)
+    run("job new rows.csv --label ill --model trees")
+    job = tmp_path / "job.toml"
+    job.write_text(job.read_text().replace("patience = 40", "patience = 3").replace("rate = 0.1", "rate = 0.5"))
+
+    text = run("job check job.toml --data rows.csv --rounds 4").output
+    report = json.loads(run("job check job.toml --data rows.csv --json").stdout)
+
+    assert "4 of 4" in text
+    assert "masked if the job has 3 or more participants" in text
+    assert "a single row, whose gradient reveals its label" in text
+    assert "norm_max" not in text
+    boosting = report["boosting"]
+    assert boosting["kept_rounds"] + 3 == boosting["rounds"] < report["rounds"]
+    assert next(iter(boosting["importances"])) == "age"
+    assert report["held_out"]["auc"] > 0.85
+    assert report["trained_on"] < 0.85 * 900, "a fifth of the other rows is for early stopping"
