@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from node.app.jobs.progress import pooled_losses, round_count
 from node.cli.common import console, print_table
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
@@ -126,14 +127,25 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
     lines = [
         ("id", *(job["id"][:16] for job in jobs)),
         ("state", *(job["state"] for job in jobs)),
-        ("training rounds", *(f"{job['training_round']} of {job['rounds']}" for job in jobs)),
-        ("final model from round", *("" if job["model_round"] is None else str(job["model_round"]) for job in jobs)),
+        ("training rounds", *(round_count(job, " of ") for job in jobs)),
+        ("final model from round", *map(_result_round, jobs)),
         ("metric", *(metric_name(job) for job in jobs)),
         ("overall", *(number(None if entry is None else entry["together"]) for entry in results)),
         *((org, *(number(None if entry is None else entry["members"].get(org)) for entry in results)) for org in orgs),
     ]
+    if any(losses := [pooled_losses(job["boosting"]) if job.get("boosting") else "" for job in jobs]):
+        lines.append(("all members' rows", *losses))
     names = dict.fromkeys(name for own in local for name in own)
     return [*lines, *((f"{name} (your data)", *(own.get(name, "") for own in local)) for name in names)]
+
+
+def _result_round(job: Mapping[str, Any]) -> str:
+    """The round of the job's result, which for trees is a boosting round. Empty if this member doesn't know it."""
+    if job["model_round"] is None or (boosting := job.get("boosting")) is None:
+        kept = job["model_round"]
+    else:
+        kept = boosting["rounds"] if boosting["best_round"] is None else boosting["best_round"]
+    return "" if kept is None else str(kept)
 
 
 def number(value: float | None) -> str:

@@ -30,10 +30,10 @@ RECIPE = {
 ROWS = 400
 
 
-async def train(net):
+async def train(net, recipe=RECIPE, rounds=1):
     """Train on `job.csv`, which is not the study's table. Returns the job as its proposer shows it."""
     cluster = net.cluster
-    terms = JobTerms("Illness", "tests", net.owners, 1, 3, json.dumps(RECIPE).encode())
+    terms = JobTerms("Illness", "tests", net.owners, rounds, 3, json.dumps(recipe).encode())
     proposed = await cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
     await cluster.until_height(proposed.height)
     job = proposed.receipt.transaction
@@ -52,7 +52,7 @@ async def train(net):
 
 
 def pooled_held_out(net, job):
-    recipe, model = JobSpec.from_json(RECIPE).recipe, Path(job["model_path"]).read_bytes()
+    recipe, model = JobSpec.from_json(job["recipe"]).recipe, Path(job["model_path"]).read_bytes()
     pairs = []
     for org in net.owners:
         folder = net.cluster[org].folder
@@ -78,6 +78,25 @@ async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
         (net.cluster["m2"].folder.root / "job.csv").write_text("age,ill\n50,1\n")
         changed = await net.ended(await net.ask(query))
         assert "m2 refused: The data that it approved has changed" in changed["reason"]
+
+        await net.start(kinds=("validate",), owners=("m1", "m3"))
+        subset = await net.ended(await net.ask(query))
+        assert "the members that trained it: m1, m2, m3" in subset["reason"]
+
+
+async def test_trees_are_validated_like_other_models():
+    recipe = {name: value for name, value in RECIPE.items() if name != "training"}
+    recipe["model"] = {"kind": "trees", "n_estimators": 2, "max_depth": 2, "max_bin": 8}
+    async with study_cluster() as net:
+        job = await train(net, recipe, 100)
+        query, (labels, scores) = validation_query(job), pooled_held_out(net, job)
+        await net.start(kinds=("validate",))
+
+        result = (await net.run(query))["result"]
+
+        assert len(set(scores)) <= 8
+        assert result["auc"] == pytest.approx(roc_auc_score(labels, scores))
+        assert result["brier"] == pytest.approx(brier_score_loss(labels, scores), rel=1e-6)
 
         await net.start(kinds=("validate",), owners=("m1", "m3"))
         subset = await net.ended(await net.ask(query))
