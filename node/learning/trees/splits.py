@@ -50,6 +50,10 @@ class Scoring:
         """The Newton step. In a pipeline, a node's Hessian can fall below `child_weight` after it was split off."""
         return -self.gradient(sums) / (np.maximum(self.cover(sums), self.child_weight) + self.settings.reg_lambda)
 
+    def rank(self, sums: Integers) -> Floats:
+        """XGBoost's order of categories: by their Newton step, which is 0 for one that is too light for a leaf."""
+        return np.where(self.cover(sums) >= self.child_weight, self.weight(sums), 0)
+
     def score(self, sums: Integers) -> Floats:
         """Twice the reduction of the loss by the Newton step, or -inf for a node that is too light."""
         gradient, cover = self.gradient(sums), self.cover(sums)
@@ -99,7 +103,7 @@ def best_splits(
         # The best subset of categories is a prefix of them in the order of their leaf values (Fisher 1958).
         span = slice(starts[at] + 1, starts[at] + sizes[at])
         part = histograms[:, :, span]
-        orders[at] = np.argsort(scoring.weight(part), axis=1, kind="stable")
+        orders[at] = np.argsort(scoring.rank(part), axis=1, kind="stable")
         ordered[:, :, span] = np.take_along_axis(part, orders[at][None], axis=2)
     # Candidate i sends the bins up to slot i left. Those after `slots` do the same, but send missing values right.
     left = ordered.cumsum(axis=2)

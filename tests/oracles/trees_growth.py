@@ -1,0 +1,117 @@
+"""Without pipelining, Lepton grows XGBoost's trees on the same bins. Run by `scripts/trees`."""
+
+import numpy as np
+import pytest
+import xgboost
+from sklearn.metrics import average_precision_score, r2_score
+
+from node.learning.trees.local import train_locally
+from node.learning.trees.objectives import child_weight_of, class_weights_of
+from node.learning.trees.prediction import predictions
+from tests.tools.growth import TASKS, mixed_problem, problem_of
+
+SETTINGS = {"pipeline": False, "colsample_bytree": 1.0, "n_estimators": 15, "max_depth": 4, "max_bin": 64}
+
+
+def xgboost_margins(problem, forest, bins):
+    recipe, rows = problem.preprocessing.recipe, problem.rows
+    weights = np.ones(rows.count) if rows.weights is None else rows.weights
+    weights = np.minimum(weights / weights[weights > 0].mean(), 10)
+    if recipe.classes:
+        weights = weights * np.array(class_weights_of(recipe))[rows.labels.astype(int)]
+    types = ["q" if feature.categories is None else "c" for feature in forest.features]
+    base = np.tile(forest.base, (rows.count, 1))
+    data = xgboost.DMatrix(
+        bins, rows.labels, weight=weights, base_margin=base, feature_types=types, enable_categorical=True
+    )
+    names = {"max_depth", "learning_rate", "reg_lambda", "reg_alpha", "gamma"}
+    parameters = recipe.model.model_dump(include=names) | {
+        "objective": forest.objective,
+        "min_child_weight": child_weight_of(recipe),
+        "max_bin": 512,
+        "max_cat_to_onehot": 1,
+        "nthread": 1,
+    }
+    if len(forest.base) > 1:
+        parameters["num_class"] = len(forest.base)
+    elif recipe.is_classification:
+        parameters["scale_pos_weight"] = recipe.model.scale_pos_weight
+    booster = xgboost.train(parameters, data, recipe.model.n_estimators)
+    return booster.predict(data, output_margin=True).reshape(rows.count, -1)
+
+
+def assert_same_margins(problem, tolerance=2e-5):
+    forest, bins = problem.with_bins()
+
+    ours, theirs = problem.margins(forest), xgboost_margins(problem, forest, bins)
+
+    # A row without weight may fall between two thresholds that split the other rows alike.
+    counted = slice(None) if problem.rows.weights is None else problem.rows.weights > 0
+    assert ours.std() > 0
+    np.testing.assert_allclose(ours[counted], theirs[counted], rtol=tolerance, atol=tolerance * ours.std())
+
+
+@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"weighted": True},
+        {"categorical": True},
+        {"reg_lambda": 0.0},
+        {"reg_lambda": 50.0},
+        {"reg_alpha": 8.0},
+        {"gamma": 9.0},
+        {"min_child_weight": 90.0},
+        {"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5},
+    ],
+    ids=str,
+)
+def test_margins_match_xgboost(task, change):
+    assert_same_margins(mixed_problem(task, count=4000, **SETTINGS | {"categorical": False} | change))
+
+
+@pytest.mark.parametrize(
+    ("task", "change"), [("binary", {"scale_pos_weight": 6.0}), ("multi", {"class_weights": {"a": 0.5, "c": 4.0}})]
+)
+def test_class_weights_match_xgboost(task, change):
+    assert_same_margins(mixed_problem(task, count=4000, weighted=True, categorical=False, **SETTINGS | change))
+
+
+def hard_problem(task, count, **settings):
+    """One positive row in 400, or a log-normal label whose largest value is hundreds of times its median."""
+    rng = np.random.default_rng(0)
+    values = rng.normal(size=(6, count))
+    signal = values[0] + values[1] * values[2] / 2 + np.abs(values[3]) / 2
+    is_positive = rng.random(count) < 1 / (1 + np.exp(9.3 - 1.6 * signal))
+    labels = is_positive if task == "binary" else np.exp(signal + rng.normal(size=count) / 2)
+    return problem_of(task, {f"x{at}": own for at, own in enumerate(values)}, labels, **settings)
+
+
+@pytest.mark.parametrize("task", ["binary", "regression"])
+def test_rare_positives_and_heavy_tails_match_xgboost(task):
+    assert_same_margins(hard_problem(task, 50_000, **SETTINGS), tolerance=1e-4)
+
+
+@pytest.mark.parametrize("task", ["binary", "regression"])
+def test_defaults_score_like_xgboost_on_rare_positives_and_heavy_tails(task):
+    problem = hard_problem(task, 100_000, held_out=np.arange(100_000) % 5 == 0, early_stopping_rounds=40)
+    is_test, labels = np.arange(100_000) >= 50_000, problem.rows.labels
+    forest = train_locally(problem.preprocessing, problem.tables(is_test)[:1])
+    matrix = problem.matrix(forest)
+    train, valid = (
+        xgboost.DMatrix(matrix[rows], labels[rows])
+        for rows in (~is_test & ~problem.held_out, ~is_test & problem.held_out)
+    )
+    parameters = {"objective": forest.objective, "learning_rate": 0.1, "nthread": 1}
+    booster = xgboost.train(
+        parameters, train, 400, evals=[(valid, "valid")], early_stopping_rounds=40, verbose_eval=False
+    )
+
+    ours = predictions(forest, problem.margins(forest))[is_test, 0]
+    theirs = booster[: booster.best_iteration + 1].predict(xgboost.DMatrix(matrix[is_test]))
+
+    score = average_precision_score if task == "binary" else r2_score
+    scores = score(labels[is_test], ours), score(labels[is_test], theirs)
+    print(f"{task}: Lepton {scores[0]:.3f}, XGBoost {scores[1]:.3f}")
+    assert scores[0] > scores[1] - 0.03
