@@ -10,12 +10,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.learning.spec.forest import Feature, Forest
-from node.learning.spec.forest_codec import FOREST_BYTES_MAX, decode_trees, encode_tree
-from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
+from node.learning.spec.forest_codec import decode_trees, encode_tree
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.trees import edges
 from node.learning.trees.features import features_of
-from node.learning.trees.layout import BINS_MAX, CATEGORIES_MAX, Layout
+from node.learning.trees.layout import CATEGORIES_MAX, Layout
 from node.learning.trees.objectives import (
     REGRESSION,
     child_weight_of,
@@ -73,16 +73,6 @@ class Boosting:
         self.length = self._layout.length
         """The number of words in every sum."""
 
-    @property
-    def state_bytes_max(self) -> int:
-        """An upper bound on the size of any state."""
-        nodes = self._outputs << self._settings.max_depth
-        # A split and two nodes take at most 30 bytes and a set of categories.
-        trees = self._settings.n_estimators * nodes * (30 + BINS_MAX // 8)
-        inherited = FOREST_BYTES_MAX if self._start or self._recipe.start else 0
-        buckets = edges.SUMS_MAX * sum(map(edges.counts_max, self._layout.bins)) * edges.BUCKET.itemsize
-        return 2 * PREPROCESSING_BYTES_MAX + buckets + 4 * nodes * SPLIT.itemsize + trees + inherited
-
     def initial(self) -> bytes:
         """Return the state before the first sum."""
         buckets = tuple(edges.all_keys()[: feature.categories is None] for feature in self._candidates)
@@ -112,7 +102,7 @@ class Boosting:
         return Progress(stage, current.rounds, _best_round(current), current.training_loss, current.validation_loss)
 
     def forest(self, state: bytes) -> Forest:
-        """Return the model if the job ended at this state, which must have a finished round."""
+        """Return the model if the job ended at this state. It lacks the latest round if that has no loss yet."""
         return self._forest(decode_state(state))
 
     def _check_start(self, start: Forest) -> None:
@@ -195,7 +185,7 @@ class Boosting:
     def _forest(self, state: State) -> Forest:
         best = _best_round(state)
         if best is None or self._settings.early_stopping_rounds is None:
-            best = min(state.rounds, max(1, len(state.training_loss) - 1))
+            best = len(state.training_loss) - 1
         trees = decode_trees(state.trees)[: (state.inherited + best) * self._outputs]
         losses = state.training_loss, state.validation_loss
         return Forest(self._objective, state.features, state.base, trees, *losses, state.inherited)

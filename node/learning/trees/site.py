@@ -21,7 +21,17 @@ from node.learning.trees.prediction import margins
 from node.learning.trees.splits import Splits, goes_right
 from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State, decode_state
 from node.learning.trees.table import Table
-from node.learning.trees.words import BLOCK_ROWS, Floats, Integers, Words, encode_integers, encode_reals, exact_sum
+from node.learning.trees.words import (
+    BLOCK_ROWS,
+    INTEGER_LIMIT,
+    Floats,
+    Integers,
+    Words,
+    encode_integers,
+    encode_reals,
+    exact_sum,
+    require_range,
+)
 
 WEIGHT_RATIO_MAX: Final = 10.0
 """Sample weights are capped at this multiple of their pooled mean."""
@@ -125,6 +135,7 @@ class Site:
                 if pairs is not None and not part:
                     gradients *= np.ldexp(weights, state.exponents[0])
                     hessians *= np.ldexp(weights, state.exponents[1])
+                    require_range(max(-gradients.min(), gradients.max(), hessians.max()) < INTEGER_LIMIT)
                     pairs.real[:, rows] = np.rint(gradients, out=gradients)
                     # Every row with a weight counts, so that a node with rows always has a Hessian.
                     pairs.imag[:, rows] = np.maximum(np.rint(hessians, out=hessians), weights > 0, out=hessians)

@@ -40,7 +40,7 @@ def require_possible(condition: bool | np.bool_, problem: str) -> None:
 def encode_integers(values: Integers) -> Words:
     """Return each value's low limb and high limb. Raises `LearnerError` rather than wrap around."""
     flat = values.reshape(-1)
-    _require_range(flat.min(initial=0) > -INTEGER_LIMIT and flat.max(initial=0) < INTEGER_LIMIT)
+    require_range(flat.min(initial=0) > -INTEGER_LIMIT and flat.max(initial=0) < INTEGER_LIMIT)
     words = np.empty((flat.size, INTEGER_WORDS), np.int32)
     words[:, 0], words[:, 1] = flat & _LIMB_MASK, flat >> LIMB_BITS
     return words.reshape(-1)
@@ -55,7 +55,7 @@ def exact_sum(values: Floats) -> int:
         # Position 0 collects the values that are too small to count.
         positions = np.maximum(exponents - (_EXPONENT_MIN - 1), 0)
         sums = np.bincount(positions, np.rint(mantissas, out=mantissas))[1:]
-        _require_range(np.isfinite(sums).all())
+        require_range(np.isfinite(sums).all())
         total += sum(int(sums[shift]) << shift for shift in np.flatnonzero(sums).tolist())
     return total
 
@@ -64,7 +64,7 @@ def encode_reals(sums: Sequence[int]) -> Words:
     """Return the limbs of results of `exact_sum`. Only the last limb of each has a sign."""
     words = []
     for value in sums:
-        _require_range(value.bit_length() <= REAL_WORDS * LIMB_BITS)
+        require_range(value.bit_length() <= REAL_WORDS * LIMB_BITS)
         words += [value >> LIMB_BITS * at & _LIMB_MASK for at in range(REAL_WORDS - 1)]
         words.append(value >> LIMB_BITS * (REAL_WORDS - 1))
     return np.array(words, np.int32)
@@ -107,7 +107,8 @@ class Total:
         return words
 
 
-def _require_range(condition: bool | np.bool_) -> None:
+def require_range(condition: bool | np.bool_) -> None:
+    """Reject a value of this member that doesn't fit the words."""
     if not condition:
         raise LearnerError(
             "This member's sums exceed the range that the pooled loss allows. Another participant sent wrong values, "

@@ -124,7 +124,8 @@ class Trees(Algorithm):
         after = boosting.advance(bytes(state.body), total.values())
         if not isinstance(after, Forest):
             is_stopped = self.job.stops_after is not None and record.training_round >= self.job.stops_after
-            if not is_stopped or not boosting.progress(after).rounds:
+            # The model needs one round, whose loss arrives a sum after its trees.
+            if not is_stopped or len(boosting.progress(after).training_loss) < 2:
                 return State(after, state.header, state.preprocessing)
             after = boosting.forest(after)
         parameters = encode_forest(after)

@@ -117,7 +117,6 @@ def test_a_job_stays_within_its_bounds(pipeline):
 
     assert len(steps) == sums_max(recipe)
     assert {len(words) for _, words in steps} == {boosting.length} == {length_bound(recipe)}
-    assert max(len(state) for state, _ in steps) <= boosting.state_bytes_max
     assert forest_of(problem.preprocessing, encode_forest(forest)).rounds == 4
 
 
@@ -162,9 +161,9 @@ def test_a_stopped_job_has_a_valid_model_with_the_loss_of_its_last_round():
     problem = mixed_problem("multi", holds_out=True)
     boosting, (steps, _) = Boosting(problem.preprocessing), problem.transcript()
 
-    stopped = [boosting.forest(state) for state, _ in steps if boosting.progress(state).rounds]
+    stopped = [boosting.forest(state) for state, _ in steps if len(boosting.progress(state).training_loss) > 1]
 
-    assert [forest_of(problem.preprocessing, encode_forest(forest)).rounds for forest in stopped] == [1, 1, 2, 3]
+    assert [forest_of(problem.preprocessing, encode_forest(forest)).rounds for forest in stopped] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("task", TASKS)

@@ -9,6 +9,8 @@ from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.trees.boosting import Boosting
 from node.learning.trees.site import Site
+from node.learning.trees.state import decode_state, encode_state
+from node.ml.ports import LearnerError
 from tests.tools.growth import TASKS, mixed_problem, uniform
 
 
@@ -83,3 +85,12 @@ def test_validation_rows_do_not_change_the_trees():
     without = replace(problem, rows=problem.rows.part(kept), held_out=problem.held_out[kept])
 
     assert encode_forest(replace(problem.train(), validation_loss=())) == encode_forest(without.train())
+
+
+@pytest.mark.parametrize("exponents", [(38, 20), (400, 20), (20, 400)])
+def test_a_scale_from_a_false_loss_is_an_error_and_never_wraps(exponents):
+    problem = mixed_problem("regression")
+    state = decode_state(problem.transcript()[0][-2][0])
+
+    with pytest.raises(LearnerError, match="exceed the range"):
+        Site(problem.preprocessing, problem.tables()[0]).contribute(encode_state(replace(state, exponents=exponents)))
