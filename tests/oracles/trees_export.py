@@ -1,6 +1,8 @@
 """XGBoost and SHAP on exported tree models, against Lepton's predictions for raw rows."""
 
 import json
+import re
+import runpy
 import warnings
 
 import numpy as np
@@ -12,11 +14,15 @@ from node.learning.data.table import read_rows
 from node.learning.export.feature_table import exported_features, feature_table, write_feature_table
 from node.learning.export.xgboost_json import write_xgboost
 from node.learning.spec.forest import feature_names
-from node.learning.spec.modelfile import open_forest
+from node.learning.spec.forest_codec import encode_forest
+from node.learning.spec.modelfile import open_forest, write_model
+from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.trees.importance import importances
 from node.learning.trees.matrix import matrix_of
 from node.learning.trees.prediction import margins, predictions
+from tests.tools import ROOT
 from tests.tools.forests import LABELS
+from tests.tools.growth import TASKS, mixed_problem
 from tests.tools.tree_exports import COLUMNS, SHAPES, forest_file, raw_rows, stump, write_rows
 
 with warnings.catch_warnings():
@@ -39,7 +45,8 @@ class Export:
         self.recipe, self.data, self.path = preprocessing.recipe, write_rows(folder, rows), folder / "model.json"
         self.path.write_bytes(write_xgboost(file))
         self.booster = xgboost.Booster(model_file=self.path)
-        self.estimator = xgboost.XGBClassifier() if self.recipe.is_classification else xgboost.XGBRegressor()
+        estimator = xgboost.XGBClassifier if self.recipe.is_classification else xgboost.XGBRegressor
+        self.estimator = estimator(enable_categorical=True)
         self.estimator.load_model(self.path)
         names = [column.name for column in self.recipe.columns]
         self.table = feature_table(file, self.data, lambda _: None, accepted=names)
@@ -142,6 +149,33 @@ def test_the_attribute_suffices_to_rebuild_the_features(tmp_path):
 
     assert description["classes"] == ["no", "yes"]
     export.check(pd.DataFrame(columns))
+
+
+@pytest.mark.parametrize("task", ["binary", "two_classes", "classes"])
+def test_the_manuals_script_runs(tmp_path, monkeypatch, task):
+    export = Export(tmp_path, forest_file(task)[1], raw_rows(20))
+    [script] = re.findall(r"```python file=explain.py\n(.*?)```", (ROOT / "docs" / "trees.md").read_text(), re.DOTALL)
+    (tmp_path / "explain.py").write_text(script)
+    monkeypatch.chdir(tmp_path)
+
+    probabilities = runpy.run_path("explain.py")["probabilities"]
+
+    assert probabilities[(export.recipe.classes or "1")[-1]].to_numpy() == pytest.approx(
+        export.predictions[:, -1], abs=1e-5
+    )
+
+
+@pytest.mark.parametrize("task", TASKS)
+def test_a_trained_model_has_the_same_margins(tmp_path, task):
+    problem = mixed_problem(task, n_estimators=30, weighted=True)
+    file = write_model(write_preprocessing(problem.preprocessing), encode_forest(problem.train()))
+    columns = {name: np.where(np.isnan(values), None, values) for name, values in problem.rows.numeric.items()}
+    columns["g"] = [f"c{code}" if code >= 0 else "" for code in problem.rows.codes["g"]]
+
+    export = Export(tmp_path, file, pd.DataFrame(columns).to_dict("records"))
+
+    contributions = export.predict(export.frame, pred_contribs=True).reshape(*export.margins.shape, -1)
+    assert contributions.sum(2) == pytest.approx(export.margins, abs=1e-5, rel=1e-5)
 
 
 @recodes
