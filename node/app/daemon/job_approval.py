@@ -132,7 +132,7 @@ class Approvals:
         return PreparedApproval(Approve(job.id, selection.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
-        """Return the data notes and why the job is paused or has failed or, before an approval, what speaks against it."""
+        """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""
         return (*self._data_notes(job), *pause_notes(job), *leave_notes(job))
 
     def _data_notes(self, job: JobView) -> tuple[str, ...]:
