@@ -300,10 +300,10 @@ class BulkSession(Session):
                 self._post(_refusal(number, "internal error on the serving member; see its log"))
 
     def _split(self, number: int, chunk: bytes | memoryview) -> Iterator[Piece]:
-        """Split the chunk into parts if the link is slow."""
+        """Split the chunk into parts if the link is slow for its size. Each part costs a write and an ack."""
         start = 0
         s_per_byte = self._congestion.s_per_byte if self.link.acknowledges else self._s_per_byte
-        if s_per_byte > QUICK_S_PER_BYTE:
+        if s_per_byte * min(1, len(chunk) / (1 << 20)) > QUICK_S_PER_BYTE:
             whole = memoryview(chunk)
             while len(chunk) - start > PART_BYTES:
                 yield Piece(number, whole[start : start + PART_BYTES], more=True)

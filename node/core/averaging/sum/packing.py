@@ -116,6 +116,6 @@ def _padded(layout: Layout, block: Block, values: Int32s, seed: bytes) -> Int32s
         used = values[row * layout.width : (row + 1) * layout.width]
         if used.size < layout.leaf:
             stream = hashlib.shake_256(b"lepton/filling" + seed + (block.start + row).to_bytes(8, "big"))
-            slots[:] = np.frombuffer(stream.digest(4 * layout.leaf), dtype="<i4") >> 32 - VALUE_BITS
+            slots[used.size :] = np.frombuffer(stream.digest(4 * (layout.leaf - used.size)), "<i4") >> 32 - VALUE_BITS
         slots[: used.size] = used
     return leaves.reshape(-1)
