@@ -46,6 +46,7 @@ async def test_an_operator_can_refuse_all_trees(tmp_path):
             await network.approve(id_)
 
 
+@pytest.mark.long
 async def test_a_job_and_its_continuation_run_in_one_process_despite_several_workers(tmp_path):
     async with tree_members(tmp_path, 2, settings={"learning": {"workers": 2}}) as network:
         first = await network.run(tree_job(rounds=3, held_out=False))

@@ -347,8 +347,8 @@ class Rounds:
         self._on_work_done()
 
     def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str, *, is_lost: bool = False) -> None:
-        # An exact job has nobody to do this work instead. If a member cannot prepare, it has a call to say so.
-        if job.study is not None or (job.exact and not isinstance(work, Prepare)):
+        # An exact job has nobody to do this work instead. The round itself reports a failure to train or prepare.
+        if job.study is not None or (job.exact and (is_lost or not isinstance(work, Train | Prepare))):
             self._stay_out(job, reason, LOST_RULE if is_lost else _RULES.get(type(work), FAILED_RULE))
             return
         self._report.error = reason

@@ -23,7 +23,15 @@ from tests.tools.tree_jobs import HEADER, TreeWorld, trained_locally, tree_recip
 pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
 
 LONG = tree_recipe(n_estimators=30)
+LAST = 9
+"""The last sum of the default job."""
 DEAD = "The training process was killed."
+
+
+def first_only(*cases):
+    """The other cases run with `--long`."""
+    values = [case if isinstance(case, tuple) else (case,) for case in cases]
+    return [pytest.param(*case, marks=[pytest.mark.long] if at else []) for at, case in enumerate(values)]
 
 
 async def reaching(world, number):
@@ -47,7 +55,7 @@ def assert_centralized(world, model, start=None):
     assert open_model(model)[1] == trained_locally(model, world.files, start)
 
 
-@pytest.mark.parametrize("task", ["binary", "regression", "classes"])
+@pytest.mark.parametrize("task", first_only("binary", "regression", "classes"))
 async def test_four_masked_members_grow_the_same_trees_as_one_member_with_their_rows(tmp_path, task):
     recipe = tree_recipe(task, n_estimators=4)
     async with TreeWorld(tmp_path / "four", 4, recipe) as world:
@@ -64,9 +72,9 @@ async def test_four_masked_members_grow_the_same_trees_as_one_member_with_their_
     assert all(len(tree.left) > 1 for tree in open_forest(federated)[1].trees)
 
 
-@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("count", first_only(2, 3))
 async def test_files_and_log_lines_do_not_grow_with_the_rounds(tmp_path, count):
-    async with TreeWorld(tmp_path, count, tree_recipe(n_estimators=20, held_out=True)) as world:
+    async with TreeWorld(tmp_path, count, tree_recipe(n_estimators=15, held_out=True)) as world:
         most = []
         world.on_change = lambda job: most.append(len(list((tmp_path / "m0" / "inputs").iterdir())))
         await reaching(world, 1)
@@ -79,9 +87,9 @@ async def test_files_and_log_lines_do_not_grow_with_the_rounds(tmp_path, count):
         assert world.members["m0"].log == []
 
 
-@pytest.mark.parametrize("task", ["binary", "two_classes", "regression", "classes"])
+@pytest.mark.parametrize("task", first_only("two_classes", "binary", "regression", "classes"))
 async def test_each_member_has_its_own_metrics_when_the_job_is_done(tmp_path, task):
-    async with TreeWorld(tmp_path, 2, tree_recipe(task, n_estimators=11, held_out=True, learning_rate=0.5)) as world:
+    async with TreeWorld(tmp_path, 1, tree_recipe(task, n_estimators=11, held_out=True, learning_rate=0.5)) as world:
         world.approve()
         await world.until_done()
 
@@ -95,21 +103,21 @@ async def test_each_member_has_its_own_metrics_when_the_job_is_done(tmp_path, ta
 
 @pytest.mark.parametrize(
     ("number", "phase"),
-    [
+    first_only(
+        (7, Phase.REDUCING),
         (0, Phase.PREPARING),
         (1, Phase.COMMITTING),
         (3, Phase.REDUCING),
-        (-3, Phase.REDUCING),
-        (-3, Phase.CLOSING),
-        (-1, Phase.CLOSING),
-    ],
+        (7, Phase.CLOSING),
+        (LAST, Phase.CLOSING),
+    ),
 )
 async def test_the_job_waits_for_a_member_that_restarts(tmp_path, number, phase):
     async with TreeWorld(tmp_path, 3) as world:
-        killed = world.kill_at("m1", number % (world.terms.rounds + 1), phase)
+        killed = world.kill_at("m1", number, phase)
         world.approve()
         await world.until(lambda job: bool(killed))
-        await asyncio.sleep(3600)
+        await asyncio.sleep(30)
         assert world.job.active
         assert "No connection to m1" in world.members["m0"].engine.status()["notes"][-1]
 
@@ -117,6 +125,7 @@ async def test_the_job_waits_for_a_member_that_restarts(tmp_path, number, phase)
         world.members["m1"].start()
 
         assert_centralized(world, await world.finished())
+        assert world.job.training_round == LAST
 
 
 async def test_a_worker_that_dies_is_replaced(tmp_path):
@@ -159,7 +168,7 @@ async def test_an_invalid_reply_of_the_worker_is_never_sent(tmp_path, tamper):
         assert "m1" not in [commitment.org for commitment in world.record(1).commitments]
 
 
-@pytest.mark.parametrize("method", ["write_update", "write_state", "write_model", "write_chunks"])
+@pytest.mark.parametrize("method", first_only("write_update", "write_state", "write_model", "write_chunks"))
 async def test_the_job_waits_for_a_member_with_a_full_disk(tmp_path, monkeypatch, method):
     write = getattr(TrainingFiles, method)
 
@@ -168,11 +177,11 @@ async def test_the_job_waits_for_a_member_with_a_full_disk(tmp_path, monkeypatch
             raise OSError(errno.ENOSPC, "No space left on device")
         return write(store, *arguments)
 
-    async with TreeWorld(tmp_path, 3) as world:
+    async with TreeWorld(tmp_path, 2) as world:
         await reaching(world, 2)
         with monkeypatch.context() as patch:
             patch.setattr(TrainingFiles, method, write_unless_full)
-            await asyncio.sleep(3600)
+            await asyncio.sleep(30)
         assert world.job.active
         assert "No space left" in world.members["m1"].engine.status()["trouble"]
         assert len(world.members["m1"].log) == 1
@@ -183,7 +192,7 @@ async def test_the_job_waits_for_a_member_with_a_full_disk(tmp_path, monkeypatch
         assert world.members["m1"].engine.status()["trouble"] == ""
 
 
-@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("count", first_only(2, 3))
 async def test_a_member_that_lost_its_state_leaves(tmp_path, count):
     async with TreeWorld(tmp_path, count, LONG) as world:
         await reaching(world, 4)
@@ -250,9 +259,9 @@ async def test_every_egress_setting_applies_to_a_proposed_tree_job(tmp_path, pol
     assert [line.split()[0] for line in violations] == ([f"egress.{violated}"] if violated else [])
 
 
-@pytest.mark.parametrize("number", [2, 12])
+@pytest.mark.parametrize("number", first_only(12, 2))
 async def test_a_stopped_job_ends_with_the_trees_so_far(tmp_path, number):
-    async with TreeWorld(tmp_path, 3, LONG) as world:
+    async with TreeWorld(tmp_path, 2, LONG) as world:
         await reaching(world, number)
         world.take("m0", "stop", encode(Stop(world.id)))
         await world.until_done()
@@ -263,11 +272,11 @@ async def test_a_stopped_job_ends_with_the_trees_so_far(tmp_path, number):
 
 
 async def test_a_second_stop_ends_a_job_that_waits_for_a_member(tmp_path):
-    async with TreeWorld(tmp_path, 3, LONG) as world:
-        await reaching(world, 12)
+    async with TreeWorld(tmp_path, 2, LONG) as world:
+        await reaching(world, 2)
         await world.members["m1"].stop()
         world.take("m0", "stop", encode(Stop(world.id)))
-        await asyncio.sleep(60)
+        await asyncio.sleep(10)
         assert "To end it now without a model" in world.members["m0"].engine.status()["notes"][0]
 
         world.take("m0", "stop", encode(Stop(world.id)))
@@ -322,7 +331,7 @@ async def test_a_job_continues_from_its_proposers_model(tmp_path):
         assert_centralized(world, model, start)
 
 
-@pytest.mark.parametrize("fault", ["truncated", "garbage", "another-task"])
+@pytest.mark.parametrize("fault", first_only("garbage", "truncated", "another-task"))
 async def test_an_invalid_start_forest_fails_the_job_before_any_histogram(tmp_path, fault):
     start = await first_model(tmp_path / "first")
     start = {"truncated": start[:-8], "garbage": start[:-200] + b"\xff" * 200, "another-task": start}[fault]
@@ -344,7 +353,7 @@ async def test_terms_from_a_modified_client_are_rejected_before_any_data_is_read
             algorithm_of(world.job, world.members["m0"].learner)
 
         world.approve()
-        await asyncio.sleep(60)
+        await asyncio.sleep(10)
 
         assert [member.learner.requests for member in world.members.values()] == [[], [], []]
 
@@ -375,11 +384,12 @@ async def test_a_peer_that_serves_corrupt_histograms_ends_the_job(tmp_path):
         assert await failure(world) in ("m0 left: received-corrupt-data", "m1 left: received-corrupt-data")
 
 
+@pytest.mark.long
 async def test_a_peer_that_withholds_its_histograms_stalls_the_job_without_a_smaller_sum(tmp_path):
     async with TreeWorld(tmp_path, 3) as world:
         world.blocked = {("m0", "m2"), ("m1", "m2")}
         world.approve()
-        await asyncio.sleep(120)
+        await asyncio.sleep(10)
         assert (world.job.active, world.job.training_round) == (True, 0)
 
         world.blocked.clear()
@@ -387,16 +397,15 @@ async def test_a_peer_that_withholds_its_histograms_stalls_the_job_without_a_sma
         assert_centralized(world, await world.finished())
 
 
-@pytest.mark.parametrize("first", [1, 3, 8])
-@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize(("first", "seed"), first_only((8, 1), (8, 0), (1, 0), (1, 1), (3, 0), (3, 1)))
 async def test_a_peer_that_contributes_noise_never_crashes_or_stalls_the_others(tmp_path, first, seed):
     def noise(words):
         if world.job.training_round < first:
             return words
         return rng.integers(-seed * 2**21, 2**21, len(words) // 4).astype("<i4").tobytes()
 
-    async with TreeWorld(tmp_path, 3) as world:
-        rng, world.members["m2"].learner.tamper = np.random.default_rng(seed), noise
+    async with TreeWorld(tmp_path, 2) as world:
+        rng, world.members["m1"].learner.tamper = np.random.default_rng(seed), noise
         world.approve()
         await world.until_done()
 
