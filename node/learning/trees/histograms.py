@@ -8,7 +8,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,7 +25,10 @@ Bins = NDArray[np.uint8] | NDArray[np.uint16]
 Nodes = NDArray[np.uint16]
 """Every row's node, numbered within its level."""
 Pairs = NDArray[np.complex128]
-"""Every training row's gradient (real part) and Hessian (imaginary part), as whole numbers."""
+"""Every training row's gradient (real part) and Hessian (imaginary part), as whole numbers.
+
+Sums are exact if the magnitudes of each add up to less than 2^53.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -36,13 +39,6 @@ class Level:
     """The indices of the features that the tree may use."""
     node: Nodes
     nodes: int
-
-
-def pairs_of(gradients: NDArray[Any], hessians: NDArray[Any] | float) -> Pairs:
-    """Pair whole gradients and Hessians. Sums are exact if the magnitudes of each add up to less than 2^53."""
-    pairs = np.empty(len(gradients), np.complex128)
-    pairs.real, pairs.imag = gradients, hessians
-    return pairs
 
 
 def level_histograms(
@@ -72,22 +68,6 @@ def level_histograms(
                 sums[index][feature] = histogram.sum(tuple(other for other in range(len(group)) if other != axis))
     joined = (np.hstack([own[feature] for feature in level.features]) for level, own in zip(levels, sums, strict=True))
     return [np.stack([histogram.real, histogram.imag]).astype(np.int64) for histogram in joined]
-
-
-def histograms(
-    columns: Sequence[Bins], sizes: Sequence[int], node: Nodes, nodes: int, pairs: Pairs
-) -> NDArray[np.int64]:
-    """Return the sums of gradients and of Hessians, of shape (2, nodes, sum(sizes)).
-
-    Only the first `len(pairs)` rows count. Feature `i` has `sizes[i]` bins, which follow those of the previous one.
-    """
-    sums = []
-    for column, size in zip(columns, sizes, strict=True):
-        out = np.zeros(nodes * size, np.complex128)
-        np.add.at(out, node[: len(pairs)].astype(np.intp) * size + column[: len(pairs)], pairs)
-        sums.append(out.reshape(nodes, size))
-    joined = np.concatenate(sums, axis=1)
-    return np.stack([joined.real, joined.imag]).astype(np.int64)
 
 
 def route(columns: Sequence[Bins], node: Nodes, feature: NDArray[np.integer], children: NDArray[np.integer]) -> Nodes:

@@ -19,6 +19,7 @@ from node.local.signals import until_signalled
 from tests.tools.bench.growth import COUNT
 from tests.tools.bench.metrics import Metric, as_json, machine
 from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
+from tests.tools.bench.trees import TABLE
 
 
 def main(description: str) -> None:
@@ -46,6 +47,9 @@ def _options(description: str) -> argparse.Namespace:
     parser.add_argument(
         "--count", type=int, default=COUNT, help=f"training rounds, tasks and transfers in `memory` (default: {COUNT})"
     )
+    parser.add_argument(
+        "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for bench-drafts (default: {TABLE})"
+    )
     options = parser.parse_args()
     if options.count < 1:
         parser.error(f"--count must be at least 1, not {options.count}")
@@ -67,7 +71,7 @@ async def _run(options: argparse.Namespace) -> int:
         root.mkdir(parents=True)
         try:
             async with asyncio.timeout(PARTS[name].seconds_max):
-                found += await PARTS[name].measure(Place(root, options.count))
+                found += await PARTS[name].measure(Place(root, options.count, options.table))
         except asyncio.CancelledError:
             shutil.rmtree(root)
             raise

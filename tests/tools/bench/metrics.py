@@ -40,6 +40,17 @@ def ratio(name: str, over: float, under: float, raw: Mapping[str, float]) -> Met
     return Metric(name, over / under, raw)
 
 
+def reset_peak(process: psutil.Process) -> int:
+    """Forget a process's peak memory, and return its resident bytes."""
+    Path(f"/proc/{process.pid}/clear_refs").write_text("5")
+    return peak_bytes(process)
+
+
+def peak_bytes(process: psutil.Process) -> int:
+    """A process's highest resident memory."""
+    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+
+
 def machine() -> dict[str, Any]:
     """What the metrics were taken on."""
     return {

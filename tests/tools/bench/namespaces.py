@@ -61,7 +61,8 @@ class Namespaces:
 
     def __enter__(self) -> Self:
         """Raises `ClusterError` if something is missing, with what to do."""
-        _require_programs()
+        if (reason := why_unavailable()) is not None:
+            raise ClusterError(reason)
         try:
             _run("ip", "netns", "add", self._core)
             self._in_core("ip", "link", "add", "bridge", "type", "bridge")
@@ -159,13 +160,12 @@ class Namespaces:
             _code("ip", "netns", "delete", name)
 
 
-def _require_programs() -> None:
-    """Raises `ClusterError`."""
+def why_unavailable() -> str | None:
+    """What to do before this machine can make namespaces; None if it can."""
     missing = sorted({package for program, package in PROGRAMS.items() if shutil.which(program) is None})
     if missing:
-        raise ClusterError(f"this needs more programs: apt-get install {' '.join(missing)}")
-    if os.geteuid():
-        raise ClusterError("only root makes network namespaces: run this with sudo")
+        return f"this needs more programs: apt-get install {' '.join(missing)}"
+    return "only root makes network namespaces: run this with sudo" if os.geteuid() else None
 
 
 def _run(*arguments: str, said: str = "") -> str:

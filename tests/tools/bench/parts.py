@@ -1,5 +1,6 @@
 """The list of the benchmark's parts."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +18,7 @@ from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.namespaces import why_unavailable
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
@@ -28,6 +30,7 @@ from tests.tools.bench.syncs import measure_syncs
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.tools.bench.traffic import measure_traffic
 from tests.tools.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
+from tests.tools.bench.trees import TABLE, measure_job, measure_speed, measure_tree_memory
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
 
@@ -40,6 +43,8 @@ class Place:
     """A folder for the part alone, empty."""
     count: int = COUNT
     """How many training rounds, tasks or transfers the parts `memory-...` run."""
+    table: str = TABLE
+    """The rows of the tree jobs: a built-in scenario, or FOLDER:LABEL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,9 +57,12 @@ class Benchmark:
     on_request: bool = False
     """Takes so long that it runs only when it is named."""
     needs_sandbox: bool = False
+    needs_namespaces: bool = False
 
     def why_skipped(self) -> str | None:
         """Why this machine cannot measure the part; None if it can."""
+        if self.needs_namespaces:
+            return why_unavailable()
         reason = why_not() if self.needs_sandbox else None
         return None if reason is None else f"its program runs in the sandbox, and {reason}"
 
@@ -139,6 +147,22 @@ PARTS: Mapping[str, Benchmark] = {
     "statistics-rounds": Benchmark(("glm_round_over_training_round",), lambda place: measure_rounds(place.root)),
     "statistics-large": Benchmark(
         ("glm_over_statsmodels", "glm_memory_over_design"), lambda place: measure_large(place.root), seconds_max=900
+    ),
+    "trees-speed": Benchmark(
+        ("histograms_over_xgboost",), lambda place: asyncio.to_thread(measure_speed, place.root), 900, on_request=True
+    ),
+    "trees-memory": Benchmark(
+        ("tree_memory_over_table",), lambda place: measure_tree_memory(place.root), 900, on_request=True
+    ),
+    "trees-job": Benchmark(
+        ("tree_job_s",), lambda place: measure_job(place.root, place.table, is_far=False), 900, on_request=True
+    ),
+    "trees-wan": Benchmark(
+        ("tree_job_at_100_ms_s",),
+        lambda place: measure_job(place.root, place.table, is_far=True),
+        seconds_max=1_800,
+        on_request=True,
+        needs_namespaces=True,
     ),
     "scenarios": Benchmark(
         ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True

@@ -35,7 +35,7 @@ from node.local.plan import Share, member_names, partition_rows, read_scenario, 
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.study import start_study
 from tests.tools import reference_packages
-from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
 from tests.tools.bench.training import ROUNDS, read_records, round_seconds, train_federated
 from tests.tools.bench.wan import FAR, far_apart
 
@@ -87,9 +87,9 @@ async def measure_large(root: Path) -> list[Metric]:
         await start_study(cluster, read_scenario("heart"), shares)
         await _fit(cluster, "y ~ 1")
         workers = [child for org in ORGS for child in psutil.Process(cluster.pid(org)).children()]
-        before = [_reset_peak(worker) for worker in workers]
+        before = [reset_peak(worker) for worker in workers]
         await _fit(cluster, EXPANDED)
-        gain = max(_peak_bytes(worker) - peak for worker, peak in zip(workers, before, strict=True))
+        gain = max(peak_bytes(worker) - peak for worker, peak in zip(workers, before, strict=True))
         fits = [await _fit(cluster, LINEAR) for _ in range(REPEATS)]
     reference = await asyncio.to_thread(_statsmodels, [share.train for share in shares])
     estimates = np.array([term["estimate"] for term in fits[0][0].json["terms"]])
@@ -150,12 +150,3 @@ def _statsmodels(files: Sequence[Path]) -> dict:
     environment = os.environ | {"PYTHONPATH": str(reference_packages.installed())}
     command = [sys.executable, "-c", STATSMODELS, *files]
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE, env=environment).stdout)
-
-
-def _reset_peak(process: psutil.Process) -> int:
-    Path(f"/proc/{process.pid}/clear_refs").write_text("5")
-    return _peak_bytes(process)
-
-
-def _peak_bytes(process: psutil.Process) -> int:
-    return int(Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024

@@ -47,7 +47,7 @@ def build_model(config):
 POLL_S = 1.0
 """Seldom: what asks takes its time from the same cores."""
 DONE_S_MAX = 400.0
-_UNDER_WAY = ("proposed", "preparing", "training")
+UNDER_WAY = ("proposed", "preparing", "training")
 
 
 async def measure_training(
@@ -105,7 +105,7 @@ async def train_federated(cluster: ProcessCluster, file: Path, shares: list[Shar
     """Train a job to its end, and return its id. Raises `ClusterError`, `OperatorError`."""
     job = await propose_and_approve(cluster, file, shares, rounds, Screen(Console(quiet=True)))
     async with cluster.client(shares[0].org) as client, asyncio.timeout(DONE_S_MAX):
-        while (found := (await client.jobs(job))[0])["state"] in _UNDER_WAY:  # noqa: ASYNC110
+        while (found := (await client.jobs(job))[0])["state"] in UNDER_WAY:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
     if found["state"] != "done":
         raise ClusterError(f"the job ended as {found['state']}: {found['reason']}")

@@ -138,6 +138,10 @@ def test_the_parts_give_the_figures_that_were_promised():
         "wan-statistics": ("glm_at_100_ms_s",),
         "statistics-rounds": ("glm_round_over_training_round",),
         "statistics-large": ("glm_over_statsmodels", "glm_memory_over_design"),
+        "trees-speed": ("histograms_over_xgboost",),
+        "trees-memory": ("tree_memory_over_table",),
+        "trees-job": ("tree_job_s",),
+        "trees-wan": ("tree_job_at_100_ms_s",),
         "wan-cut": ("cut_round_over_deadline",),
         "compute-daemons": ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
         "compute-plans": ("plan_over_bound", "jain_index"),
@@ -164,6 +168,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
             "jobcheck",
             "compute-plans",
             *chosen_parts("wan"),
+            *chosen_parts("trees"),
             *chosen_parts("priority"),
             *chosen_parts("privacy"),
         )

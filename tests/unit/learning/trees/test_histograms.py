@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.learning.trees.histograms import BLOCK_ROWS, Level, level_histograms, pairs_of, route
+from node.learning.trees.histograms import BLOCK_ROWS, Level, level_histograms, route
 
 SIZES = [2, 256, 17, 1030, 1, 256, 5]
 
@@ -22,7 +22,7 @@ def test_histograms_are_exact_however_the_levels_share_passes(training):
         for nodes in (1, 2, 3, 8, 1, 8, 70)
     ]
 
-    histograms = level_histograms(columns, SIZES, levels, pairs_of(gradients, hessians))
+    histograms = level_histograms(columns, SIZES, levels, gradients + 1j * hessians)
 
     for level, histogram in zip(levels, histograms, strict=True):
         expected = [np.zeros((2, level.nodes, SIZES[feature]), np.int64) for feature in level.features]
@@ -37,7 +37,7 @@ def test_an_index_outside_the_histogram_never_reaches_scipy(bin_, node):
     level = Level([0], np.array([node], np.uint16), 1)
 
     with pytest.raises(AssertionError, match="are within"):
-        level_histograms([np.array([bin_], np.uint8)], [2], [level], pairs_of(np.ones(1), 1))
+        level_histograms([np.array([bin_], np.uint8)], [2], [level], np.ones(1, np.complex128))
 
 
 @pytest.mark.parametrize(("rows", "nodes"), [(0, 1), (50, 1), (BLOCK_ROWS + 7, 512)])
