@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy.sparse import csr_array
 
-JOINT_CELLS_MAX: Final = 1 << 15
+JOINT_CELLS_MAX: Final = 1 << 14
 """Keeps a joint histogram in the CPU's second-level cache."""
 ROWS_PER_CELL_MIN: Final = 4
 """With fewer rows, adding up a joint histogram's cells takes longer than another pass."""
@@ -53,10 +53,10 @@ def level_histograms(
     # SciPy does not check indices.
     assert all(level.node[:rows].max(initial=0) < level.nodes for level in levels), "nodes are within their level"
     sums: list[dict[int, Pairs]] = [{} for _ in levels]
-    joint, cells = np.empty(rows, np.int32), np.zeros(rows, np.int32)
+    cells = np.zeros(rows, np.int32)
     for group, features in _passes(sizes, levels, min(JOINT_CELLS_MAX, rows // ROWS_PER_CELL_MIN)).items():
         shape, stride = [levels[index].nodes for index in group], max(sizes[feature] for feature in features)
-        _number_jointly([levels[index] for index in group], stride, joint)
+        joint = _first_cells([levels[index].node[:rows] for index in group], shape, stride)
         # Converting to a dense array adds up duplicate entries, about twice as fast as `np.add.at`.
         entries = csr_array((pairs, cells, np.array([0, rows], np.int32)), shape=(1, math.prod(shape) * stride))
         for feature in features:
@@ -81,15 +81,12 @@ def route(columns: Sequence[Bins], node: Nodes, feature: NDArray[np.integer], ch
     routed = np.empty(len(node), np.uint16)
     for start in range(0, len(node), BLOCK_ROWS):
         block = slice(start, start + BLOCK_ROWS)
-        cells = node[block].astype(np.intp)
-        rank_of_row, bins = ranks.take(cells), np.zeros(len(cells), np.uint8)
+        rank_of_row, bins = ranks.take(node[block]), np.zeros(len(node[block]), np.uint8)
         # Masking whole columns of bytes is faster than gathering from them.
         for rank, index in enumerate(tested.tolist()):
             if index >= 0:
                 bins = bins | columns[index][block] * (rank_of_row == rank).view(np.uint8)
-        cells *= children.shape[1]
-        cells += bins
-        routed[block] = targets.take(cells)
+        routed[block] = targets.take(_first_cells([node[block]], [len(children)], children.shape[1]) + bins)
     return routed
 
 
@@ -118,12 +115,12 @@ def _packed(indices: list[int], levels: Sequence[Level], nodes_max: int) -> Iter
         indices = [index for index in indices if index not in group]
 
 
-def _number_jointly(levels: Sequence[Level], stride: int, out: NDArray[np.int32]) -> None:
-    """Write each row's first cell in an array of shape (nodes of each level..., stride)."""
-    rows = len(out)
-    # A group of several levels has at most `JOINT_CELLS_MAX` nodes.
-    joint = levels[0].node[:rows]
-    for level in levels[1:]:
-        if level.nodes > 1:
-            joint = joint * np.uint16(level.nodes) + level.node[:rows]
-    np.multiply(joint, np.int32(stride), out=out)
+def _first_cells(nodes: Sequence[Nodes], shape: Sequence[int], bins: int) -> NDArray[np.unsignedinteger]:
+    """Return the flat index of each row's bin 0 in an array of shape (*shape, bins). A narrow type is faster."""
+    cells = nodes[0].astype(np.min_scalar_type(max(math.prod(shape) * bins, 256)))
+    for node, size in zip(nodes[1:], shape[1:], strict=True):
+        if size > 1:
+            cells *= size
+            cells += node
+    cells *= bins
+    return cells

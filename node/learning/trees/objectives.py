@@ -81,7 +81,8 @@ def derivatives(objective: Objective, margins: Floats, labels: Floats) -> tuple[
         odds = exp(-np.abs(against))
         larger = 1 / (1 + odds)
         smaller = odds * larger
-        gradients = np.where(against > 0, larger, smaller) * signs
+        # The same as `np.where`, which is slow for an unpredictable condition.
+        gradients = np.maximum(larger * (against > 0), smaller) * signs
         return np.maximum(against, 0) - log(larger), gradients[None], (larger * smaller)[None]
     shifted = margins - margins.max(axis=0)
     powers = exp(shifted)

@@ -22,6 +22,7 @@ from node.learning.data.datasets import PARTITION_VARIABLE
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
+from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
 from node.learning.evaluation import outputs
@@ -43,6 +44,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.model import check_private_program, train
 from node.learning.training.parallel import Rank, join
 from node.learning.training.start_model import build_start_file
+from node.learning.trees.table import open_table
 from node.learning.worker import scripts
 from node.learning.worker.launch import MEMORY_ADVICE, WORKERS_VARIABLE
 from node.learning.worker.messages import JSON_BYTES_MAX, RANKS_LINE, EvaluationMessage
@@ -82,6 +84,8 @@ class Worker:
         self._dataset: _Dataset | None = None
         self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
+        self._validated: tuple[tuple[Recipe, _FileVersion, bytes], Rows | StreamedRows] | None = None
+        """The same for a tree job."""
         self._trees: tuple[tuple[bytes, _FileVersion], TreeRows] | None = None
 
     def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
@@ -91,6 +95,10 @@ class Worker:
         scripts.apply_context(header, parts)
         try:
             match header["do"]:
+                case "statistics" if _is_trees(parts[0]):
+                    recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
+                    summary, body = summarize(parts[0], data, _split_key(header), self._validate(header, recipe))
+                    self._reply({**summary, "device": "cpu"}, body)
                 case "statistics":
                     preferred_device()  # fail before the data is loaded
                     recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
@@ -267,9 +275,21 @@ class Worker:
         """Like `_dataset_for`, for a tree job."""
         key = (preprocessing_json, _version_of(data := Path(header["data"])))
         if self._trees is None or self._trees[0] != key:
-            self._trees = self._loaded = None  # free the old rows first
-            self._trees = (key, TreeRows(read_preprocessing(preprocessing_json), data, _split_key(header)))
+            self._trees = None  # free the old rows first
+            preprocessing = read_preprocessing(preprocessing_json)
+            recipe = preprocessing.recipe
+            table = open_table(recipe, data, _split_key(header), self._validate(header, recipe))
+            self._validated = None
+            self._trees = (key, TreeRows(preprocessing, table))
         return self._trees[1]
+
+    def _validate(self, header: dict[str, Any], recipe: Recipe) -> Rows | StreamedRows:
+        """Like `_load`, for a tree job."""
+        key = (recipe, _version_of(data := Path(header["data"])), _split_key(header))
+        if self._validated is None or self._validated[0] != key:
+            self._validated = None
+            self._validated = (key, read_or_stream(recipe, data, _split_key(header)))
+        return self._validated[1]
 
     def _load(self, recipe: Recipe, data: Path) -> Rows:
         """Read the rows unless they are cached: a program's `load_data` may take minutes."""

@@ -1,7 +1,6 @@
 """A tree job's rows in its worker: their histograms, and metrics on the held-out ones."""
 
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -15,15 +14,15 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.trees.objectives import objective_of
 from node.learning.trees.prediction import margins, predictions
 from node.learning.trees.site import Site
-from node.learning.trees.table import open_table
+from node.learning.trees.table import Table
 
 
 class TreeRows:
     """Methods raise `LearnerError`. Metrics are the fields of an `Evaluation`, or None without held-out rows."""
 
-    def __init__(self, preprocessing: Preprocessing, data: Path, split_key: bytes) -> None:
+    def __init__(self, preprocessing: Preprocessing, table: Table) -> None:
         self._preprocessing = preprocessing
-        self._table = open_table(preprocessing.recipe, data, split_key)
+        self._table = table
         self._site = Site(preprocessing, self._table)
 
     def histograms(self, state: bytes) -> bytes:
