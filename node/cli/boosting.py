@@ -10,7 +10,7 @@ from node.cli.common import print_table
 from node.cli.metrics import local_metric_rows, number
 
 LINES_MAX: Final = 20
-"""How many of a job's rounds `job watch` prints."""
+"""How many of a job's rounds `job watch` prints after the first."""
 LINE_ROUNDS_MIN: Final = 10
 ONLY_PARTICIPANTS: Final = "only participants see the progress and the losses"
 
@@ -26,11 +26,13 @@ class RoundLines:
         rounds, losses = boosting["rounds"], pooled_losses(boosting)
         if job["state"] != "training" or not rounds or not losses or rounds < self._next:
             return []
-        step = max(LINE_ROUNDS_MIN, math.ceil(boosting["rounds_max"] / (LINES_MAX - 1)))
+        step = LINE_ROUNDS_MIN * math.ceil(boosting["rounds_max"] / (LINE_ROUNDS_MIN * LINES_MAX))
         self._next = (rounds // step + 1) * step
         here = boosting["here"]
         name, key = ("R²", "r_squared") if boosting["loss"] == "rmse" else ("AUC", "auc")
         own = f"; your {name} {number(here[key])}" if here and here[key] is not None else ""
+        if here and own and here["round"] != rounds:
+            own += f" (round {here['round']})"
         return [f"round {rounds:>3}: {losses}{own}"]
 
 

@@ -11,6 +11,7 @@ import pytest
 from node.api import Member
 from node.app.folder.web_users import WebUsers
 from node.testing.cluster import Cluster
+from tests.members.test_tree_views import COLUMN, start_tree_job
 from tests.members.test_web import dashboard
 
 LONG_ROUNDS = 230
@@ -212,4 +213,29 @@ async def test_a_paused_round_and_a_false_sum_are_announced(open_link, tmp_path,
             await visitor.page.get_by_text(paused).wait_for()
             assert false_sum in await visitor.page.locator(".alert.bad").text_content()
             await visitor.look("paused")
+            await visitor.page.close()
+
+
+@pytest.mark.timeout(600)
+async def test_a_tree_job_has_loss_curves_and_importances(open_link, tmp_path):
+    async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+        alice, chinese = (
+            await open_link("alice", login.link()),
+            await open_link("zh", login.link(), locale="zh-CN", **PHONE),
+        )
+        id_ = await start_tree_job(cluster, tmp_path / "job.json", ["m1", "m2"])
+        await alice.page.goto(f"{alice.address}/jobs/{id_}")
+        await until_ended(cluster, id_)
+        await chinese.page.goto(alice.page.url)
+
+        await alice.page.get_by_role("rowheader", name=COLUMN).first.wait_for()
+        await alice.page.get_by_role("heading", name="Feature importances").wait_for()
+        await alice.page.reload()
+        values = await legend(alice.page)
+        assert list(values) == ["Boosting round", "Training loss", "Held-out loss"]
+        assert values["Boosting round"] == str(m1.up.backend.jobs(None)[0]["boosting"]["best_round"])
+        await legend(chinese.page)
+        for visitor in (alice, chinese):
+            await visitor.look("trees")
+            assert visitor.faults == []
             await visitor.page.close()

@@ -20,7 +20,8 @@ LEARN_SPLIT: Final = (
 )
 TREES_MASKED: Final = (
     "On. Participants see only the sum of all {count} members' histograms, unless {colluders} of them collude. Masks "
-    "hide which member a row belongs to, not what it contains, and a value that only you have gives you away."
+    "hide which member a row belongs to, not what it contains. A value that only you have gives you away, and so "
+    "does comparing this job with one that lacks only you."
 )
 TREES_UNMASKED: Final = (
     "Off. Masks need three participants. With two, each sees the other's histograms, so nothing hides whose rows they "

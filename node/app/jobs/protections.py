@@ -4,6 +4,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from node.app.common.disclosures import (
+    LEARN_CATEGORIES,
+    LEARN_HISTOGRAMS,
+    LEARN_ROWS,
+    LEARN_SPLIT,
+    LEARN_TREE_WEIGHT,
+    LEARN_TREES,
+    PRIVACY_OFF,
+    ROBUST_OFF,
+    ROBUST_OFF_MASKED,
+    SINGLE_PARTICIPANT,
+    TREES_MASKED,
+    TREES_SMALL_GROUPS,
+    TREES_UNMASKED,
+)
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
@@ -31,37 +46,25 @@ SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw updat
 SECURE_OFF_NOISY: Final = (
     "Off. Each participant sees about {share} of every update with its noise, and more if some are offline."
 )
-SINGLE_PARTICIPANT: Final = "Off. The job has only one participant."
 ONE_CONTRIBUTOR: Final = "A round with one or two contributors reveals whole updates."
 TWO_CONTRIBUTORS: Final = "In a round with two contributors, each can compute the other's whole update."
 ROBUST_ON: Final = (
     "On ({rule}). Up to {faults} of the {count} participants may be malicious, and {signers} must agree on each sum."
 )
-ROBUST_OFF: Final = "Off. One malicious participant can corrupt the model."
-ROBUST_OFF_MASKED: Final = "Off. One malicious participant can corrupt the model without being identified."
 PRIVACY_ON: Final = "On. ε = {epsilon} and δ = {delta} for each row over the whole job, even if all others collude."
 LARGE_DELTA: Final = "At the usual δ = {usual_delta}, this is ε = {usual_epsilon}."
 CUSTOM_PROGRAM: Final = "This holds only if the job's program is honest and treats examples independently."
 STARTING_MODEL: Final = "ε excludes whatever the starting model already reveals."
-PRIVACY_OFF: Final = "Off. Nothing bounds what the sums and the model reveal about a row."
 PRIVACY_INVALID: Final = "Invalid. The job's privacy terms contradict each other. Do not approve it."
 REPRODUCIBLE: Final = (
     "On. The program's random numbers can be replayed, so any noise that it adds, such as with Opacus or Flower's "
     "LocalDpMod, gives no differential privacy."
 )
-LEARN_ROWS: Final = "All members learn your row count and the rounds that you contribute to."
 LEARN_ROWS_AND_SCORES: Final = (
     "All members learn your row count, your validation scores and the rounds that you contribute to."
 )
 LEARN_MODELS: Final = "Participants also get every round's model."
 LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
-LEARN_CATEGORIES: Final = (
-    "The job has open columns: participants see the names of your categories with at least {rows} rows, up to "
-    "{categories} per column, even with secure aggregation. The names are also stored in the model."
-)
-LEARN_SPLIT: Final = (
-    "Your column {split} decides which rows are held out, so all of this can reveal something about that column."
-)
 LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can be dominated by the heaviest ones."
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
@@ -70,28 +73,6 @@ EARLY_START: Final = (
 )
 BUDGET: Final = (
     "Approving charges the data set's budget. For a file or a data set without a budget, nothing is charged."
-)
-TREES_MASKED: Final = (
-    "On. Participants see only the sum of all {count} members' histograms, unless {colluders} of them collude. Masks "
-    "hide which member a row belongs to, not what it contains. A value that only you have gives you away, and so "
-    "does comparing this job with one that lacks only you."
-)
-TREES_UNMASKED: Final = (
-    "Off. Masks need three participants. With two, each sees the other's histograms, so nothing hides whose rows they "
-    "describe."
-)
-LEARN_HISTOGRAMS: Final = (
-    "Participants see exact histograms of the pooled rows for every node of every tree, which reveal more than "
-    "averaged updates do. In tests, a fifth of the non-empty cells held a single row, whose gradient reveals its "
-    "label. Over many trees, participants can piece together rows."
-)
-LEARN_TREES: Final = (
-    "They also get the model, the pooled losses, quantiles and category counts, and coarse statistics of your columns."
-)
-LEARN_TREE_WEIGHT: Final = "Your column {weight} weights the rows, so the histograms can reveal its values too."
-TREES_SMALL_GROUPS: Final = (
-    "Not protected. FedAvg jobs leave out labels and values that fewer than {rows} of your rows have, but histograms "
-    "count every row."
 )
 TREES_DROPOUTS: Final = (
     "Not tolerated. Every sum needs all participants, so the job waits while one is offline, and fails if one leaves."

@@ -27,7 +27,7 @@ STATUS = {"height": 3, "loss": None, "worked_on": None, "failing_jobs": {}, "pee
 
 
 def running(rounds):
-    known = LOSSES | {"stage": "boosting", "rounds": rounds, "here": {"auc": 0.875}}
+    known = LOSSES | {"stage": "boosting", "rounds": rounds, "here": {"auc": 0.875, "round": rounds - rounds % 10}}
     return RUNNING | {"training_round": rounds + 12, "boosting": UNKNOWN | known}
 
 
@@ -52,8 +52,8 @@ def test_watch_prints_a_bounded_number_of_lines_and_an_early_stop_as_success(wat
 
     lines = result.stdout.splitlines()
     assert result.exit_code == 0, result.exception
-    assert lines[1] == "round  22: log loss 0.2500 (training), 0.3125 (validation); your AUC 0.875"
-    assert sum(line.startswith("round") for line in lines) == 8
+    assert lines[1] == "round  22: log loss 0.2500 (training), 0.3125 (validation); your AUC 0.875 (round 20)"
+    assert sum(line.startswith("round") for line in lines) == 9
     assert lines[-3:-1] == [
         "Stopped early after round 178 of 400: no lower validation loss for 40 boosting rounds.",
         "The model keeps 138 boosting rounds: log loss 0.2500 (training), 0.3125 (validation).",

@@ -10,10 +10,13 @@ from node.app.formats.modelcard.forest_summary import ForestSummary, forest_sect
 from node.app.formats.modelcard.markup import Html, digest, facts, join, listed, moment, note, quoted, section, tag
 from node.app.formats.modelcard.own_results import OwnResults, own_section
 from node.base.types import CertifiedHeader
+from node.learning.spec.trees import Trees
 from node.ledger.audit.job_record import JobRecord
 
 _STYLE: Final = ".badge.model{color:#16324f;background:#e9f0f8}\n"
-_SHOWN_SEPARATELY: Final = ("model", "label", "columns", "held_out", "start")
+_MAIN_SETTINGS: Final = ("n_estimators", "max_depth", "learning_rate", "max_bin", "reg_lambda", "colsample_bytree")
+"""Shown even if the recipe omits them. Their defaults cannot change, since that would change stored jobs."""
+_SHOWN_SEPARATELY: Final = ("model", "label", "columns", "held_out", "start", "privacy")
 _MEANING: Final = (
     "The card's author read this from the model file. Verification checks it only if it is given that file."
 )
@@ -64,7 +67,8 @@ def _summary(network: str, record: JobRecord) -> Html:
 
 
 def _model(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
-    model = terms.as_object(recipe.get("model"))
+    defaults = {name: Trees.model_fields[name].default for name in _MAIN_SETTINGS}
+    model = defaults | terms.as_object(recipe.get("model"))
     settings = {name: value for name, value in model.items() if name != "kind" and value is not None}
     names = column_names(recipe)
     rows = [

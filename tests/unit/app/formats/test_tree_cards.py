@@ -77,7 +77,7 @@ def test_a_card_shows_settings_importances_and_what_participants_learned(story, 
 
     for claim in (
         "Gradient-boosted trees",
-        "max_depth = 4",
+        "max_bin = 256, max_depth = 4",
         "The first 5 of the 7 that this job trained",
         "Log loss on validation rows 0.300",
         "2 exact sums over all participants",
