@@ -26,6 +26,7 @@ TEMPLATES = (
     "waiting for the ledger",
     "waiting for {members}",
     "evaluating the final model",
+    "computing its histograms",
     "epoch {number} of {count}",
     "receiving from {org}",
     "computing the model of round {number}",
@@ -33,6 +34,7 @@ TEMPLATES = (
     "withdrawn by its proposer",
     "stopped by its proposer",
     "stopped by its proposer before any training round was done",
+    "stopped by its proposer, who did not wait for a model",
     "the data cannot be prepared: {reason}",
     "the members derived different preparations from the same statistics",
     "the members derived different models from the same results",
@@ -40,6 +42,11 @@ TEMPLATES = (
     "every member that holds one of the round's sums has left",
     "too many contributors have left to unmask the round's sum",
     "{who} left and the job asks for {minimum}",
+    # Why a tree job waits.
+    "No connection to {members}. Every sum of {job} needs all participants, so it waits for any that is offline, and "
+    "then continues. To end it without a model, run: lepton job leave {id}",
+    "{proposer} has stopped this job. It ends with the trees so far after one more sum, which needs every participant. "
+    "To end it now without a model, {same} can run: lepton job stop {id}",
     # Notes on a member's data.
     "Your data is still loading. Training continues without it, and this member joins when it is ready.",
     "no examples are held out, so you cannot evaluate the job's models: add examples or groups",

@@ -75,7 +75,7 @@ def stop(context: Context, call: Stop) -> None:
     if is_query(context, call.job):
         raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
     if open_.round.training_round <= 1:
-        open_.fail(f"{STOPPED} before any training round was done")
+        open_.fail("stopped by its proposer before any training round was done")
     elif not open_.is_exact:
         open_.end()
         open_.job = replace(open_.job, reason=STOPPED)
@@ -83,7 +83,7 @@ def stop(context: Context, call: Stop) -> None:
         # Only its members can turn a state into a result. Some of them may have computed this round's state already.
         context.store(stopping_key(call.job), Stopping(open_.round.training_round + 1))
     else:
-        open_.fail(f"{STOPPED}, who did not wait for a model")
+        open_.fail("stopped by its proposer, who did not wait for a model")
     open_.save()
 
 
