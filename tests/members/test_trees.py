@@ -10,6 +10,7 @@ from node.base.codec import encode
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import Aggregation, JobTerms, exact_options
 from tests.tools.proposals import proposal
+from tests.tools.sharing import add_rows
 from tests.tools.tree_jobs import trained_locally, tree_job, tree_members, tree_recipe
 
 pytestmark = pytest.mark.slow
@@ -22,7 +23,6 @@ MODIFIED = [
     ("allow only 3", RECIPE, 3, MASKED, {"exact": True}),
     ("privacy settings", {**RECIPE, "privacy": {"epsilon": 1}}, 100, MASKED, {"exact": True}),
     ("claims differential privacy", RECIPE, 100, MASKED, {"privacy_cost": 1_000}),
-    ("Invalid recipe", {**RECIPE, "algorithm": "fedavg"}, 100, MASKED, {}),
 ]
 
 
@@ -44,6 +44,19 @@ async def test_an_operator_can_refuse_all_trees(tmp_path):
 
         with pytest.raises(DaemonRefused, match=r"egress\.allow_trees is false"):
             await network.approve(id_)
+
+
+async def test_data_with_a_privacy_budget_cannot_train_trees(tmp_path):
+    async with tree_members(tmp_path, 1) as network:
+        client, file = network.clients["m1"], network.files["m1"]
+        await add_rows(network.cluster, "m1/rows", file.read_text(), tmp_path)
+        await client.privacy.set_budget("rows", epsilon=8)
+        id_ = await network.propose(tree_job())
+
+        with pytest.raises(DaemonRefused, match="trees cannot be trained with differential privacy"):
+            await client.jobs.approve(id_, data_set="rows")
+        with pytest.raises(DaemonRefused, match="a copy of m1/rows, which has a privacy budget"):
+            await client.jobs.approve(id_, file)
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts import access, privacy, sharing, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -72,6 +73,11 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
         subject = f"{data} has no privacy budget" if data else "a file has no privacy budget"
         return "" if cost is None else f"{NOT_CHARGED}: {subject}."
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
+    if JobSpec.lenient(job.terms.recipe).is_trees:
+        raise OperatorRefusal(
+            f"{data} has a privacy budget, but trees cannot be trained with differential privacy. "
+            f"{_propose_again(job, org, 'another model and a [privacy] table')}"
+        )
     if cost is None:
         raise OperatorRefusal(
             f"{data} has a privacy budget, but the job does not use differential privacy; "

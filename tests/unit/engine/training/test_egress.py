@@ -118,7 +118,10 @@ def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, lengt
 def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violated):
     policy = EgressPolicy(require_secure=True, epsilon_max=4, contributors_min=3)
     job = SimpleNamespace(
-        study=None, aggregation=Aggregation(secure), privacy_cost=cost, terms=SimpleNamespace(minimum=minimum)
+        study=None,
+        aggregation=Aggregation(secure),
+        privacy_cost=cost,
+        terms=SimpleNamespace(minimum=minimum, recipe=b"{}"),
     )
 
     assert [text.split()[0] for text in policy.violations(job)] == [f"egress.{name}" for name in violated]
