@@ -75,7 +75,8 @@ def check(
     if json:
         print_json(trial_as_json(terms.recipe, rounds, trial))
         return
-    if trial.boosted is not None:
+    # A program's sandbox writes its own trial, so only the recipe says whether the model is trees.
+    if isinstance(model, Trees) and trial.boosted is not None:
         _print_trees(file, data, rounds, tried, trial.boosted)
         return
     print_trial(file, data, rounds, trial, secure=tried.secure, has_own_loop=JobSpec.parse(terms.recipe).has_own_loop)
@@ -116,7 +117,12 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
     )
     console.print(LEARN_HISTOGRAMS, soft_wrap=True)
     _print_outside(trial)
-    limits = ["allow_trees = false", "any epsilon_max", f"values_max below {trial.update_values:,}"]
+    limits = [
+        "allow_trees = false",
+        "k_min without allow_trees = true",
+        "any epsilon_max or norm_max",
+        f"values_max below {trial.update_values:,}",
+    ]
     limits.append(f"contributors_min above {tried.minimum or 'the number of participants'}")
     limits += [f"require_secure with fewer than {SECURE_MINIMUM} participants"] * (tried.secure is not True)
     limits += ["allow_open_columns = false"] * spec.has_open_columns

@@ -40,7 +40,7 @@ from node.local.script import script_scenario, wait_for_scripts
 from node.local.signals import until_signalled
 from node.local.study import has_tables, start_study
 from node.local.trees import with_trees
-from node.local.validation import seed_splits, with_validation
+from node.local.validation import seed_splits, with_split_keys, with_validation
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 
 NO_EARLY_STOPPING = (
@@ -157,7 +157,13 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                 program_files(root / "baselines.outputs", screen.say),
             ):
                 comparison = await asyncio.to_thread(
-                    measure, baseline, shares, baseline.rounds, ended.model, screen.step, screen.say
+                    measure,
+                    baseline,
+                    with_split_keys(shares, cluster),
+                    baseline.rounds,
+                    ended.model,
+                    screen.step,
+                    screen.say,
                 )
         _report(console, options, scenario, rounds, cluster, ended, comparison, time.monotonic() - started)
         return 0

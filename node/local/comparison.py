@@ -117,13 +117,13 @@ def measure(
             )
         )
     progress("Centralized baseline", len(shares), len(shares) + 1)
-    pooled = train_baseline(recipe, [share.train for share in shares], rounds)
+    pooled = train_baseline(recipe, [share.train for share in shares], rounds, [share.split_key for share in shares])
     return Comparison(tuple(members), _evaluate(federated_model, shares), _evaluate(pooled, shares))
 
 
 def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[str], None]) -> bytes | None:
     try:
-        return train_baseline(recipe, [share.train], rounds)
+        return train_baseline(recipe, [share.train], rounds, [share.split_key])
     except LearnerError as error:
         say(f"No local-only baseline for {share.org}: {error}")
         return None

@@ -3,7 +3,7 @@
 import json
 import shutil
 from collections import Counter
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,8 +29,8 @@ SCENARIOS = Path(__file__).parent / "scenarios"
 HELD_OUT = 1 / 4
 SETTINGS = tuple(
     name
-    for name, field in JobFile.model_fields.items()
-    if not field.is_required() and name not in ("participants", "start_with", "members")
+    for name, setting in JobFile.model_fields.items()
+    if not setting.is_required() and name not in ("participants", "start_with", "members")
 )
 """The optional fields that a scenario passes on to its job. All its members take part, and approve at once."""
 _STRATUM = "\0stratum"
@@ -81,6 +81,8 @@ class Share:
     train: Path
     held_out: Path | None
     """None for data that only the program can read, unless it is a folder with `train` and `test` inside."""
+    split_key: bytes = field(default=b"", repr=False)
+    """The member's secret that selects its validation rows, once it has one."""
 
 
 def scenario_names() -> list[str]:

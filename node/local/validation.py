@@ -1,11 +1,11 @@
-"""Makes the default job of `lepton spawn` hold out validation rows, so that the dashboard can chart its AUC."""
+"""The validation rows of `lepton spawn`. Its default job has them, so that the dashboard can chart its AUC."""
 
 import hashlib
 from dataclasses import replace
 
 from node.app.folder.settings import Folder
 from node.edge.storage import PRIVATE_MODE, write_atomically
-from node.local.plan import SCENARIOS, Scenario
+from node.local.plan import SCENARIOS, Scenario, Share
 from node.local.processes import ProcessCluster
 
 DEFAULT_SCENARIO = SCENARIOS / "heart"
@@ -16,6 +16,13 @@ def with_validation(scenario: Scenario) -> Scenario:
     if scenario.folder != DEFAULT_SCENARIO or "privacy" in scenario.settings:
         return scenario
     return replace(scenario, recipe=scenario.recipe | {"held_out": True})
+
+
+def with_split_keys(shares: list[Share], cluster: ProcessCluster) -> list[Share]:
+    """Add the members' keys, so that baselines that stop early do so on the job's validation rows."""
+    files = [Folder(cluster.folder(share.org)).split_key for share in shares]
+    keys = [file.read_bytes() if file.exists() else b"" for file in files]
+    return [replace(share, split_key=key) for share, key in zip(shares, keys, strict=True)]
 
 
 def seed_splits(scenario: Scenario, cluster: ProcessCluster, seed: int) -> None:

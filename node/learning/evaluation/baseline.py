@@ -22,16 +22,17 @@ from node.learning.training.private_gradients import FailedRows
 from node.learning.training.start_model import with_start_file
 
 
-def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int) -> bytes:
+def train_baseline(recipe_json: bytes, data: Sequence[Path], rounds: int, split_keys: Sequence[bytes] = ()) -> bytes:
     """Train one model on all files in `data`, and return the model file. Raises `LearnerError`.
 
     Uses the same recipe and number of rounds as the federated job, with scaling computed from these rows. Small groups
     are not suppressed and no noise is added, because nothing is shared. Empty columns are ignored. Trees stop early as
-    in a job, so they don't train on the validation rows.
+    in a job, so they don't train on the validation rows, which each file's key in `split_keys` selects.
     """
     recipe = JobSpec.parse(recipe_json).recipe
     if recipe.is_trees:
-        splits = [split_holdout(recipe, read_all_rows(recipe, [path]), path, b"") for path in data]
+        files = zip(data, split_keys or [b""] * len(data), strict=True)
+        splits = [split_holdout(recipe, read_all_rows(recipe, [path]), path, key) for path, key in files]
         preprocessing, forest = train_trees(recipe, splits, rounds)
         return write_model(write_preprocessing(preprocessing), encode_forest(forest))
     recipe, start = with_start_file(recipe.model_copy(update={"privacy": None}))

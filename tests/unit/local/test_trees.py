@@ -46,18 +46,23 @@ def test_a_scenario_counts_boosting_rounds_and_its_centralized_baseline_is_the_f
         "columns": columns,
         "model": {"kind": "trees", "n_estimators": 3, "min_child_weight": 1},
         "seed": 0,
+        "held_out": True,
     }
     (tmp_path / "job.json").write_text(json.dumps({"name": "illness", "purpose": "tests", "recipe": recipe}))
     files = {org: tmp_path / f"{org}.csv" for org in ("north", "south")}
     for first, path in zip((0, 100), files.values(), strict=True):
         path.write_text("age,ill\n" + "".join(f"{age},{int(20 < age < 170)}\n" for age in range(first, first + 100)))
-    scenario, shares = read_scenario(str(tmp_path)), [Share(org, path, path) for org, path in files.items()]
-    federated = train_baseline(json.dumps(recipe).encode(), list(files.values()), 3)
+    scenario, shares = (
+        read_scenario(str(tmp_path)),
+        [Share(org, path, path, org.encode()) for org, path in files.items()],
+    )
+    federated = train_baseline(json.dumps(recipe).encode(), list(files.values()), 3, [b"north", b"south"])
 
     comparison = measure(scenario, shares, scenario.rounds, federated, lambda *_: None, print)
 
     assert scenario.rounds == 3
     assert comparison.pooled == comparison.together
+    assert federated != train_baseline(json.dumps(recipe).encode(), list(files.values()), 3)
     assert comparison.together.auc > max(comparison.alone_aucs)
 
 
