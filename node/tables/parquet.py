@@ -13,7 +13,8 @@ from node.tables.raw import BATCH_CELLS, Batch, RawTable
 from node.tables.sources import TableSource
 from node.tables.typed import to_canonical_type
 
-_BUFFER_BYTES = 1 << 20
+_BUFFER_BYTES = 1 << 16
+"""For each column."""
 _INDEX = "__index_level_0__"
 """What pandas calls an index without a name."""
 
@@ -24,7 +25,11 @@ def read_parquet(source: TableSource) -> RawTable:
         names = tuple(table.schema_arrow.names)
     index = _INDEX if _INDEX in names else None
     notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
-    return RawTable(names, lambda: _batches(source, names), notes, index_column=index)
+
+    def select(part: tuple[str, ...]) -> RawTable:
+        return RawTable(part, lambda: _batches(source, part, is_part=True))
+
+    return RawTable(names, lambda: _batches(source, names), notes, index_column=index, select=select)
 
 
 @contextmanager
@@ -46,13 +51,15 @@ def _opened(source: TableSource) -> Iterator[Any]:
             yield table
 
 
-def _batches(source: TableSource, names: tuple[str, ...]) -> Iterator[Batch]:
+def _batches(source: TableSource, names: tuple[str, ...], *, is_part: bool = False) -> Iterator[Batch]:
     size = max(1, min(1 << 14, BATCH_CELLS // max(1, len(names))))
     count = 0
     with _opened(source) as table:
         total = table.metadata.num_rows
         try:
-            for cells in table.iter_batches(batch_size=size, use_threads=False):
+            for cells in table.iter_batches(size, columns=names if is_part else None, use_threads=False):
+                # A name such as a.b also selects the field b of a struct a.
+                cells = cells.select(names) if is_part else cells
                 # pyarrow does not check that text is UTF-8.
                 cells.validate(full=True)
                 rows = np.arange(count + 1, count + 1 + cells.num_rows, dtype=np.int64)

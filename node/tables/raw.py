@@ -59,6 +59,8 @@ class RawTable:
     """The unnamed index column, if any."""
     gaps: frozenset[str] = frozenset()
     """Missing-value markers that, judging by the file, also apply to text columns."""
+    select: "Callable[[tuple[str, ...]], RawTable] | None" = None
+    """Returns a table of some columns, if the format can read them without the others."""
 
 
 class BrokenRows:

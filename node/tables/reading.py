@@ -86,7 +86,8 @@ def open_rows(
     types = {names[name]: notations[name].type for name in selected}
 
     def reread(wanted: Collection[str]) -> Iterator[Batch]:
-        return _batches(table, notations, {old: new for old, new in names.items() if new in wanted}, scan)
+        part = {old: new for old, new in names.items() if new in wanted}
+        return _batches(table.select(tuple(part)) if table.select else table, notations, part, scan)
 
     batches = _batches(table, notations, names, scan)
     return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread)
@@ -110,7 +111,9 @@ def _read(source: TableSource, read_as: ReadAs) -> RawTable:
             table = read_parquet(source)
     if not read_as.units:
         return table
-    return replace(table, batches=lambda: (without_units(batch, read_as.units) for batch in table.batches()))
+    return replace(
+        table, batches=lambda: (without_units(batch, read_as.units) for batch in table.batches()), select=None
+    )
 
 
 def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> None:

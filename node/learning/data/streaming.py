@@ -52,6 +52,7 @@ class _File:
     def blocks(self, names: Collection[str]) -> Iterator[tuple[pa.Table, RowNumbers]]:
         """Yield the cells of these columns and their row numbers. Raises `LearnerError`."""
         pending: list[tables.Batch] = []
+        _release_memory()
         try:
             for batch in checked_batches(self.path, self.opened.reread(names)):
                 self.require_unchanged()
@@ -65,6 +66,7 @@ class _File:
         self.require_unchanged()
         if pending:
             yield joined(pending)
+        _release_memory()
 
     def require_unchanged(self) -> None:
         if _version_of(self.path) != self.version:
@@ -112,10 +114,13 @@ class StreamedRows:
                 yield self._only([column]), Rows(count, {column.name: values.pop(column.name)}, {}, None, ())
         yield self._only(self.recipe.discrete), training_rows
 
-    def by_block(self) -> Iterator[tuple[int, Rows]]:
-        """Yield runs of training rows or held-out rows, each with its position if all training rows came first."""
+    def by_block(self, names: Collection[str]) -> Iterator[tuple[int, Rows]]:
+        """Yield runs of training rows or held-out rows, each with its position if all training rows came first.
+
+        Of the numeric and date columns, they have only those in `names`.
+        """
         starts = [0, self.training]
-        for positions, block in self._blocks(_streamed_columns(self.recipe)):
+        for positions, block in self._blocks([own for own in _streamed_columns(self.recipe) if own.name in names]):
             codes = {name: own[positions].astype(np.int32) for name, own in self.resident.codes.items()}
             rows = replace(block, codes=codes, undeclared=self.resident.undeclared)
             for is_held_out in (False, True):
@@ -146,8 +151,11 @@ def read_or_stream(recipe: Recipe, path: Path, split_key: bytes) -> Rows | Strea
     """Validate the labelled rows, and load them if they are few. Raises `LearnerError`."""
     file = _File(path, _version_of(path), open_columns(recipe, path, labelled=True))
     if file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
-        return collect_rows(recipe, path, file.opened, labelled=True)
+        rows = collect_rows(recipe, path, file.opened, labelled=True)
+        _release_memory()
+        return rows
     resident = _validate(recipe, file)
+    _release_memory()
     try:
         return StreamedRows(recipe, resident, held_out_mask(recipe, resident, path, split_key), file)
     finally:
@@ -217,6 +225,11 @@ def _restored(kept: dict[str, list[pa.Array]], names: Sequence[str]) -> pa.Table
 def _narrowed(codes: Codes, declared: int) -> Codes:
     """Return the narrowest signed type that also holds the first undeclared code."""
     return codes.astype(np.min_scalar_type(-1 - max(int(codes.max()), declared)))
+
+
+def _release_memory() -> None:
+    """The allocator would keep a reader's buffers, whose gaps large arrays cannot reuse."""
+    pa.default_memory_pool().release_unused()
 
 
 def _version_of(path: Path) -> _Version:

@@ -1,9 +1,9 @@
 """A member's rows, as the trees need them."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,6 +16,10 @@ from node.learning.spec.recipe import Recipe
 from node.learning.trees.histograms import Bins
 from node.learning.trees.matrix import matrix_of
 
+BINNED_FEATURES_MAX: Final = 24
+"""How many features to bin in one pass. Reading Parquet takes up to 3 MB for each column."""
+BINNING_PASSES_MAX: Final = 4
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Table:
@@ -27,8 +31,8 @@ class Table:
     labels: Floats
     weights: Floats | None
     """The sample weights as the file has them."""
-    parts: Callable[[], Iterator[tuple[int, Rows]]]
-    """Yields each row once, in runs of only training or only held-out rows, each with its first position."""
+    parts: Callable[[Collection[str]], Iterator[tuple[int, Rows]]]
+    """Yields at least the named columns, in runs of only training or only held-out rows, each with its position."""
 
     @property
     def count(self) -> int:
@@ -40,7 +44,7 @@ class Table:
 
         A run has only training rows or only held-out rows. Each call may read the file again.
         """
-        for start, rows in self.parts():
+        for start, rows in self.parts({feature.column for feature in features}):
             yield slice(start, start + rows.count), matrix_of(self.recipe, features, rows)
 
     def binned(
@@ -51,9 +55,11 @@ class Table:
         `bins_of(index, values)` must return integers below `sizes[index]`.
         """
         columns: list[Bins] = [np.empty(self.count, np.min_scalar_type(size - 1)) for size in sizes]
-        for positions, matrix in self.blocks(features):
-            for index, column in enumerate(columns):
-                column[positions] = bins_of(index, matrix[:, index])
+        passes = min(-(-len(features) // BINNED_FEATURES_MAX), BINNING_PASSES_MAX)
+        for first in range(passes):
+            for positions, matrix in self.blocks(features[first::passes]):
+                for index, values in zip(range(first, len(features), passes), matrix.T, strict=True):
+                    columns[index][positions] = bins_of(index, values)
         return columns
 
 
@@ -75,7 +81,7 @@ def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Ta
     runs = [(0, training)] if held_out is None else [(0, training), (training.count, held_out)]
     step = block_rows(len(recipe.columns))
 
-    def parts() -> Iterator[tuple[int, Rows]]:
+    def parts(_names: Collection[str]) -> Iterator[tuple[int, Rows]]:
         for first, rows in runs:
             for start in range(0, rows.count, step):
                 yield first + start, rows.part(np.arange(start, min(start + step, rows.count)))

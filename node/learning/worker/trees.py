@@ -40,6 +40,8 @@ class TreeRows:
         """The metrics of an encoded forest."""
         if not self._holds_out:
             return None
+        # Only the final model is evaluated, so free the bins before the file is read again.
+        self._site = Site(self._preprocessing, self._table)
         forest, first = forest_of(self._preprocessing, parameters), self._table.training
         outputs = np.empty((self._table.count - first, len(forest.base)))
         for rows, matrix in self._table.blocks(forest.features):

@@ -12,6 +12,7 @@ from node.learning.data import streaming
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
 from node.learning.data.table import read_rows
+from node.learning.spec.forest import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine
@@ -141,7 +142,7 @@ def test_a_file_that_changes_between_passes_is_an_error(tmp_path, name, change):
     change(path)
 
     with pytest.raises(LearnerError, match=f"{name} changed while it was read"):
-        next(table.blocks(()))
+        next(table.blocks([Feature("age")]))
 
 
 def test_a_rare_class_is_reported_but_not_excluded(tmp_path):

@@ -52,10 +52,13 @@ def test_binned_columns_have_the_training_rows_first_and_the_narrowest_type(tmp_
     rows, features = rows_and_features(tmp_path)
     table = table_of(RECIPE, rows.part([1, 3]), rows.part([0, 2]))
 
-    columns = table.binned([features[1]] * 2, [256, 257], lambda index, values: np.nan_to_num(values, nan=255 + index))
+    columns = table.binned(
+        [features[1]] * 50, [256] * 49 + [257], lambda at, values: np.nan_to_num(values, nan=207 + at)
+    )
 
     assert (table.training, table.labels.tolist()) == (2, [0, 1, 1, 0])
-    assert [(column.itemsize, column.tolist()) for column in columns] == [(1, [0, 1, 1, 255]), (2, [0, 1, 1, 256])]
+    assert [column.tolist() for column in columns] == [[0, 1, 1, 207 + at] for at in range(50)]
+    assert [column.itemsize for column in columns] == [1] * 49 + [2]
 
 
 def test_a_date_part_never_takes_a_columns_name():

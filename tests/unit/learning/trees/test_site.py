@@ -63,7 +63,7 @@ def test_a_site_does_not_read_its_table_again_after_binning():
     problem, reads = mixed_problem("multi"), []
     steps, _ = problem.transcript()
     [table] = problem.tables()
-    site = Site(problem.preprocessing, replace(table, parts=lambda: reads.append(1) or table.parts()))
+    site = Site(problem.preprocessing, replace(table, parts=lambda names: reads.append(1) or table.parts(names)))
 
     for state, _ in steps:
         site.contribute(state)
