@@ -9,14 +9,18 @@ import numpy as np
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
+from node.learning.data.holdout import held_out_mask
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
+from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE
 from node.learning.spec.statistics import combine
+from node.learning.spec.trees import Trees
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.start_model import with_start_file
 from node.ml.metrics import Evaluation
@@ -24,7 +28,10 @@ from node.ml.ports import LearnerError
 
 
 def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds: int) -> Evaluation:
-    """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`."""
+    """Train on all folds except `fold` (zero-based), and evaluate on that one. Raises `LearnerError`.
+
+    Trees have their number of rounds in the recipe, and ignore `rounds`.
+    """
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     # The task's owner gets the score. It wrote the recipe, which the data's owner does not review.
     recipe = recipe.model_copy(update={"reproducible": not os.environ.get(SECRET_SEEDS_VARIABLE)})
@@ -39,6 +46,13 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     )
     if not train_rows.count or not test_rows.count:
         raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
+    if isinstance(recipe.model, Trees):
+        # As in a job, the validation rows decide when to stop. They come from the training folds.
+        is_held_out = held_out_mask(recipe, rows, data, b"")[row_folds != fold]
+        fitting, held_out = (train_rows.part(np.flatnonzero(mask)) for mask in (~is_held_out, is_held_out))
+        split = (fitting, held_out) if fitting.count and held_out.count else (train_rows, None)
+        preprocessing, forest = train_trees(recipe, [split], recipe.model.n_estimators)
+        return evaluate_rows(preprocessing, encode_forest(forest), test_rows)
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
