@@ -147,7 +147,10 @@ def _boosting_metrics(folder: Folder, job: training.JobView) -> Metrics:
         evaluations[progress.best_round] = final
     losses = {"training": progress.training_loss, "validation": progress.validation_loss}
     pooled = {rows: {at: curve[at] for at in numbers if at < len(curve)} for rows, curve in losses.items()}
-    return Metrics(stride, progress.best_round, {}, {}, _by_name(evaluations), {}, pooled)
+    # Without early stopping, a model keeps every round, whichever is best.
+    trees = JobSpec.lenient(job.terms.recipe).trees
+    best = progress.best_round if trees is not None and trees.early_stopping_rounds else None
+    return Metrics(stride, best, {}, {}, _by_name(evaluations), {}, pooled)
 
 
 def _evaluations(folder: Folder, job: training.JobView) -> dict[int, Evaluation]:

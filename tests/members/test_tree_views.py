@@ -8,11 +8,14 @@ import pytest
 
 from node.api import Member
 from node.api.model_cards import verify_card
+from node.app.admin.doctor import daemon_info
+from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.daemon.metrics import _quality
 from node.app.folder.program_files import job_outputs
 from node.cli.boosting import print_losses
 from node.cli.job import _watch_until_ended
 from node.cli.jobterms import print_job
+from node.cli.status import _status_rows
 from node.learning.spec.modelfile import open_forest
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
@@ -77,6 +80,9 @@ async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, cap
     for text in (f"boosting round {trained} of 300", "done: stopped early", "final model on your", COLUMN):
         assert text in printed
 
+    row = dict(_status_rows(status | {"job": id_}, daemon_info(status)))["job"]
+    assert f"boosting round {trained} of 300" in row
+
     assert all("<h1>" in each and COLUMN not in each for each in pages)
     assert f"<bdi>{html.escape(COLUMN)}</bdi>" in page
     assert "Stopped early: the validation loss did not improve for 3 boosting rounds." in page
@@ -96,3 +102,24 @@ async def test_every_view_counts_boosting_rounds_and_has_one_model(tmp_path, cap
     assert [step for step, _ in events["result/validation/auc"]] == [best]
     assert run["status"] == "FINISHED"
     assert {"key": "rounds", "value": "300"} in run["params"]
+
+
+async def test_the_pages_of_an_approver_and_of_a_non_participant(tmp_path, monkeypatch):
+    (file := tmp_path / "job.json").write_text(json.dumps(tree_job(rounds=300, patience=3)))
+    async with (
+        Cluster(2, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        Member(m1.folder.root) as client,
+    ):
+        id_ = (await client.jobs.propose(file)).id
+        approval = html.unescape((await browser.open(f"/jobs/{id_}"))[2])
+        jobs, elsewhere = m1.up.backend.jobs, {"state": "training", "training_round": 57, "participants": ["m2"]}
+        monkeypatch.setattr(m1.up.backend, "jobs", lambda id_: [job | elsewhere for job in jobs(id_)])
+        # Pages are cached by their URL.
+        page, overview = [html.unescape((await browser.open(f"{path}?again=1"))[2]) for path in (f"/jobs/{id_}", "/")]
+
+    for text in ("Gradient-boosted trees", "at most 300", LEARN_HISTOGRAMS, "Upload and approve"):
+        assert text in approval
+    assert "Epochs" not in approval
+    assert "Only participants see a tree job's progress" in page
+    assert "Up to 300 boosting rounds" in overview
