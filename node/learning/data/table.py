@@ -308,6 +308,13 @@ def _match_categories(declared: Categorical, column: _Column) -> tuple[pa.Array,
                 f"Column {column.name} has type {cells.type}, but the recipe declares it as categorical."
             )
         cells = cells.cast(pa.string())
+    encoded = cells.dictionary_encode(null_encoding="encode")
+    texts, codes = _match_texts(declared, encoded.dictionary)
+    return texts.take(encoded.indices), codes[encoded.indices.to_numpy()]
+
+
+def _match_texts(declared: Categorical, cells: pa.Array) -> tuple[pa.Array, Codes]:
+    """Like `_match_categories`, for a column's distinct texts."""
     # pandas writes 12 as 12.0 in columns with NaN. Strip the ".0" unless "12.0" is itself declared.
     declared_values = [*declared.categories, *declared.missing]
     cells = with_categories(cells, declared_values)
