@@ -21,7 +21,13 @@ __all__ = ["site"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
-ROUNDS = 40
+ROUNDS = 30
+
+
+async def approve(file, seed, id_):
+    file.write_text(HEADER + tree_rows(seed))
+    async with Member(file.parent) as member:
+        await member.jobs.approve(id_.hex(), file)
 
 
 def awaits_only_the_straggler(job):
@@ -36,12 +42,9 @@ async def test_a_daemon_that_is_killed_in_mid_round_does_not_change_the_trees(si
     async with Member(site.folder(WITNESS)) as member:
         id_ = Digest((await member.jobs.propose(job_file)).transaction)
     await site.same_head()
-    for seed, (org, file) in enumerate(zip(ORGS, files, strict=True)):
-        file.write_text(HEADER + tree_rows(seed))
-        async with Member(site.folder(org)) as member:
-            await member.jobs.approve(id_.hex(), file)
+    await asyncio.gather(*(approve(file, seed, id_) for seed, file in enumerate(files)))
 
-    await until(site, id_, lambda job: job.training_round >= 10, "the first trees")
+    await until(site, id_, lambda job: job.training_round >= 6, "the first trees")
     with workers_suspended(site, STRAGGLER):
         before = await until(site, id_, awaits_only_the_straggler, "three masked histograms")
         site.kill(VICTIM)

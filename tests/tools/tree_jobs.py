@@ -7,6 +7,7 @@
         model = Path(job["model_path"])  # `network.clients["m1"]` is a `node.api.Member`
 """
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -101,8 +102,7 @@ class TreeMembers:
 
     async def approve(self, id_: str) -> None:
         """Approve a job at every member."""
-        for org, client in self.clients.items():
-            await client.jobs.approve(id_, self.files[org])
+        await asyncio.gather(*(client.jobs.approve(id_, self.files[org]) for org, client in self.clients.items()))
 
     async def ended(self, id_: str) -> Any:
         """Wait until every member has seen the job end, and return it as m1 shows it."""
