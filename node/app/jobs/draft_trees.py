@@ -8,9 +8,9 @@ from node.app.formats.schemafile import quoted
 from node.app.jobs import draft_templates as templates
 from node.app.jobs.draft_columns import Input
 from node.app.jobs.draft_settings import Settings
-from node.learning.spec.columns import CATEGORIES_MAX
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.trees import TREES, Trees
+from node.learning.trees.layout import CATEGORIES_MAX
 
 PATIENCE: Final = 40
 LISTED_BYTES_MAX: Final = 16 * 1024
@@ -33,7 +33,7 @@ def tree_settings(label: Input) -> Settings:
 
 
 def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
-    """The columns without transforms, and with as many of their most common categories as fit into a recipe."""
+    """The columns without transforms, and with as many common categories as trees and a recipe can hold."""
     limit = CATEGORIES_MAX
     while True:
         columns = tuple(_most_common(_as_written(column), limit) for column in inputs)

@@ -75,7 +75,8 @@ def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     assert "4 of 4" in text
     assert "masked if the job has 3 or more participants" in text
     assert "a single row, whose gradient reveals its label" in text
-    assert "norm_max" not in text
+    assert "any epsilon_max or norm_max" in text
+    assert "clips updates" not in text
     boosting = report["boosting"]
     assert boosting["kept_rounds"] + 3 == boosting["rounds"] < report["rounds"]
     assert next(iter(boosting["importances"])) == "age"

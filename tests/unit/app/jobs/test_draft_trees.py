@@ -7,7 +7,6 @@ import pytest
 
 from node.app.formats.jobfile import JobFile, read_toml
 from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
-from node.learning.spec.columns import CATEGORIES_MAX
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -64,14 +63,14 @@ def test_the_commented_weights_are_valid(tmp_path, labels, setting):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "listed"), [("s{}", CATEGORIES_MAX), ("the store in the village of {}", 256)])
+@pytest.mark.parametrize(("name", "listed"), [("s{}", 255), ("a very long name " * 5 + "{}", 127)])
 def test_a_column_with_many_categories_lists_the_most_common_that_fit(tmp_path, name, listed):
-    stores = [name.format(number) for number in range(1200) for _ in range(10 + (number >= 1200 - listed))]
+    stores = [name.format(number) for number in range(300) for _ in range(10 + (number >= 300 - listed))]
     path = table(tmp_path, store=stores, ill=[at % 2 for at in range(len(stores))])
 
     (store,) = recipe_of(text_of(draft_from_rows(path, "ill", is_trees=True))).columns
 
-    assert set(store.categories) == {name.format(number) for number in range(1200 - listed, 1200)}
+    assert set(store.categories) == {name.format(number) for number in range(300 - listed, 300)}
     assert store.open
     assert not draft_from_rows(path, "ill").inputs[0].is_taken
 
