@@ -120,7 +120,7 @@ def _decode(data: bytes) -> State:
     if at != len(data):
         raise ValueError("wrong length")
     header, features, trees, *rest = sections
-    values = {
+    values: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in dict(json.loads(header)).items()
     }
     for name in _CURVES:
