@@ -43,6 +43,8 @@ class Rows:
     """The first unreadable row."""
     reread: Callable[[Collection[str]], Iterator[Batch]]
     """Like `batches`, for some of the columns, without inferring their format again."""
+    is_columnar: bool
+    """Whether `reread` skips the other columns in the file."""
 
 
 def open_rows(
@@ -90,7 +92,9 @@ def open_rows(
         return _batches(table.select(tuple(part)) if table.select else table, notations, part, scan)
 
     batches = _batches(table, notations, names, scan)
-    return Rows(tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread)
+    return Rows(
+        tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread, bool(table.select)
+    )
 
 
 def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:

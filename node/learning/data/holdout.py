@@ -23,6 +23,9 @@ from node.tables import TableError, as_text, column_names, file_source, open_row
 
 HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""
+HASHED_CELLS: Final = 1 << 17
+"""How many cells to convert to text at once."""
+HASHED_ROWS_MIN: Final = 1024
 
 Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 Hashes = np.ndarray[tuple[int], np.dtype[np.uint64]]
@@ -100,14 +103,14 @@ def _hashed_rows(path: Path, key: bytes, group: str | None) -> Hashes:
         source = file_source(path)
         names = column_names(source)
         # Read everything as text: columns that the job doesn't use may have ambiguous types.
-        for batch in open_rows(source, columns=names, texts=dict.fromkeys(names, ())).batches:
-            rows = _join_cells(batch.cells, batch.cells.schema.names)
+        batches = open_rows(source, columns=names, texts=dict.fromkeys(names, ())).batches
+        step = max(HASHED_ROWS_MIN, HASHED_CELLS // max(1, len(names)))
+        for cells in (batch.cells.slice(at, step) for batch in batches for at in range(0, len(batch.rows) or 1, step)):
+            rows = _join_cells(cells, cells.schema.names)
             if group is not None:
                 if group not in names:
                     raise LearnerError(f"{path.name} has no column {group}, which the job's held_out setting names.")
-                rows = [
-                    group_value or row for group_value, row in zip(_join_cells(batch.cells, [group]), rows, strict=True)
-                ]
+                rows = [group_value or row for group_value, row in zip(_join_cells(cells, [group]), rows, strict=True)]
             hashes.extend(_hash(row.encode(), key) for row in rows)
     except TableError as error:
         raise LearnerError(f"{error}.") from error

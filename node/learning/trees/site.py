@@ -95,14 +95,14 @@ class Site:
         categories = {at: np.zeros(len(names), np.int64) for at, names in named if names}
         sizes = enumerate(map(edges.counts_in, state.buckets))
         buckets = {at: np.zeros(size, np.int64) for at, size in sizes if size}
-        for positions, matrix in self._table.blocks(state.features) if categories or buckets else ():
+        for at, positions, values in self._table.columns({at: state.features[at] for at in (*categories, *buckets)}):
             if positions.start >= self._table.training:
                 continue
-            rows = matrix if self._table.weights is None else matrix[self._table.weights[positions] > 0]
-            for at, counts in categories.items():
-                counts += np.bincount(_category_bins(rows[:, at]), minlength=len(counts) + 1)[1:]
-            for at, counts in buckets.items():
-                counts += edges.count_rows(state.buckets[at], rows[:, at])
+            rows = values if self._table.weights is None else values[self._table.weights[positions] > 0]
+            if at in categories:
+                categories[at] += np.bincount(_category_bins(rows), minlength=len(categories[at]) + 1)[1:]
+            if at in buckets:
+                buckets[at] += edges.count_rows(state.buckets[at], rows)
         return [*categories.values(), *buckets.values()]
 
     def _boost(self, state: State) -> Iterator[Words]:

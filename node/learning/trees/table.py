@@ -1,6 +1,6 @@
 """A member's rows, as the trees need them."""
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -16,9 +16,8 @@ from node.learning.spec.recipe import Recipe
 from node.learning.trees.histograms import Bins
 from node.learning.trees.matrix import matrix_of
 
-BINNED_FEATURES_MAX: Final = 24
-"""How many features to bin in one pass. Reading Parquet takes up to 3 MB for each column."""
-BINNING_PASSES_MAX: Final = 4
+PARQUET_FEATURES_MAX: Final = 16
+"""How many features to read in one pass. Reading Parquet takes up to 3 MB for each column."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,6 +32,8 @@ class Table:
     """The sample weights as the file has them."""
     parts: Callable[[Collection[str]], Iterator[tuple[int, Rows]]]
     """Yields at least the named columns, in runs of only training or only held-out rows, each with its position."""
+    features_max: int | None = None
+    """How many features `columns` reads in one pass, if the file can be read by column."""
 
     @property
     def count(self) -> int:
@@ -47,6 +48,14 @@ class Table:
         for start, rows in self.parts({feature.column for feature in features}):
             yield slice(start, start + rows.count), matrix_of(self.recipe, features, rows)
 
+    def columns(self, features: Mapping[int, Feature]) -> Iterator[tuple[int, slice, NDArray[np.float32]]]:
+        """Like `blocks`, for one feature at a time, with its key. This can take less memory."""
+        keys, step = list(features), self.features_max or max(1, len(features))
+        for first in range(0, len(keys), step):
+            group = keys[first : first + step]
+            for positions, matrix in self.blocks([features[key] for key in group]):
+                yield from ((key, positions, values) for key, values in zip(group, matrix.T, strict=True))
+
     def binned(
         self, features: Sequence[Feature], sizes: Sequence[int], bins_of: Callable[[int, NDArray[np.float32]], Any]
     ) -> list[Bins]:
@@ -55,11 +64,8 @@ class Table:
         `bins_of(index, values)` must return integers below `sizes[index]`.
         """
         columns: list[Bins] = [np.empty(self.count, np.min_scalar_type(size - 1)) for size in sizes]
-        passes = min(-(-len(features) // BINNED_FEATURES_MAX), BINNING_PASSES_MAX)
-        for first in range(passes):
-            for positions, matrix in self.blocks(features[first::passes]):
-                for index, values in zip(range(first, len(features), passes), matrix.T, strict=True):
-                    columns[index][positions] = bins_of(index, values)
+        for index, positions, values in self.columns(dict(enumerate(features))):
+            columns[index][positions] = bins_of(index, values)
         return columns
 
 
@@ -73,7 +79,9 @@ def open_table(recipe: Recipe, path: Path, split_key: bytes, loaded: Rows | Stre
     assert labels is not None
     # The table has its own copies.
     rest = replace(rows, resident=replace(rows.resident, labels=None, weights=None))
-    return Table(recipe, rows.training, labels[order], None if weights is None else weights[order], rest.by_block)
+    features_max = PARQUET_FEATURES_MAX if rows.file.opened.is_columnar else None
+    weights = None if weights is None else weights[order]
+    return Table(recipe, rows.training, labels[order], weights, rest.by_block, features_max)
 
 
 def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Table:

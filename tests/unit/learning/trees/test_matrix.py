@@ -1,6 +1,7 @@
 """The features of trees, from raw rows."""
 
 import json
+from dataclasses import replace
 
 import numpy as np
 
@@ -50,7 +51,7 @@ def test_values_are_unscaled_and_unknown_categories_are_missing(tmp_path):
 
 def test_binned_columns_have_the_training_rows_first_and_the_narrowest_type(tmp_path):
     rows, features = rows_and_features(tmp_path)
-    table = table_of(RECIPE, rows.part([1, 3]), rows.part([0, 2]))
+    table = replace(table_of(RECIPE, rows.part([1, 3]), rows.part([0, 2])), features_max=16)
 
     columns = table.binned(
         [features[1]] * 50, [256] * 49 + [257], lambda at, values: np.nan_to_num(values, nan=207 + at)
