@@ -10,9 +10,9 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from node.api.jobs import Tried
+from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
-from node.app.jobs.protections import LEARN_HISTOGRAMS
 from node.cli.common import Json, call_member, console, print_json, print_table
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
