@@ -162,7 +162,8 @@ class StartedWorker:
             await self.process.kill()
         finally:
             if self._scratch is not None:
-                await asyncio.to_thread(self._remove_scratch)
+                # A cancellation would drop the call if its thread has not begun.
+                await asyncio.shield(asyncio.to_thread(self._remove_scratch))
 
     def _prepare(self, environment: dict[str, str], as_archive: bool) -> SandboxCommand:
         """Lay out a program's inputs, and add their places to the environment; blocking."""
