@@ -4,8 +4,8 @@ from dataclasses import asdict
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
-from node.learning.data.table import Floats
 from node.learning.evaluation.metrics import evaluate, evaluate_classes, evaluate_numbers
 from node.learning.spec.columns import Numeric
 from node.learning.spec.forest import Forest
@@ -53,7 +53,7 @@ class TreeRows:
     def _holds_out(self) -> bool:
         return self._table.training < self._table.count
 
-    def _metrics(self, outputs: Floats) -> dict[str, Any]:
+    def _metrics(self, outputs: NDArray[np.float64]) -> dict[str, Any]:
         recipe, labels = self._preprocessing.recipe, self._table.labels[self._table.training :]
         if isinstance(recipe.label, Numeric):
             return asdict(evaluate_numbers(labels, outputs[:, 0]))
