@@ -149,13 +149,19 @@ def _from_table(
 
     if model is not None:
         require_trees_apply(event=event, epsilon=epsilon)
-    out, kind = target.out, None if model is None else TREES
+    out = target.out
     require_replaceable(out, force=target.force)
     with byte_bar("reading") as bar:
         draft = call_member(
             folder,
             lambda member: member.jobs.draft(
-                path, label=label, event=event, model=kind, schema=schema, read_as=read_as, progress=bar
+                path,
+                label=label,
+                event=event,
+                model=TREES if model else None,
+                schema=schema,
+                read_as=read_as,
+                progress=bar,
             ),
         )
     print_notes(draft.job.notes)

@@ -462,7 +462,7 @@ def read_job_file(file: Path) -> dict[str, Any]:
     if isinstance(training, dict) and training.get("optimiser") == "adamw":
         # "adam" is AdamW, and the only spelling that older members accept in a recipe.
         training["optimiser"] = "adam"
-    return job
+    return dict(job)
 
 
 def read_toml(text: str) -> dict[str, Any]:

@@ -26,6 +26,7 @@ from node.learning.data.table import (
     open_columns,
     parse_rows,
 )
+from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Column, Date, Numeric
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
@@ -186,7 +187,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
             except LearnerError:
                 valid.remove(column)
     rows, numbers = np.concatenate(numbers), []
-    all_notes, codes, undeclared = list[str](), {}, {}
+    all_notes, codes, undeclared = list[str](), {}, dict[str, Undeclared]()
     for column in recipe.columns:
         if column in valid:
             all_notes += notes_of[column.name]

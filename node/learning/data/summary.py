@@ -62,7 +62,7 @@ def summarize(
         notes += _notes_on_classes(recipe, rows.labels)
     elif isinstance(recipe.model, Program):
         notes += _notes_on_units(recipe, rows.labels)
-    are_identical, outside, blobs = not recipe.uses_load_data, {}, []
+    are_identical, outside, blobs = not recipe.uses_load_data, dict[str, str](), []
     for part_recipe, part in parts:
         are_identical = are_identical and _are_identical(part)
         outside |= outside_recipe(part_recipe, part)

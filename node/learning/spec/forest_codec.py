@@ -88,7 +88,7 @@ def encode_tree(tree: Tree) -> bytes:
         np.minimum(tree.gain[splits], FLOAT32_MAX),
     )
     sets = b"".join(bitmaps.values())
-    parts = (array.astype(kind).tobytes() for array, kind in zip(arrays, _NODE_TYPES + _SPLIT_TYPES, strict=True))
+    parts = (np.asarray(array, kind).tobytes() for array, kind in zip(arrays, _NODE_TYPES + _SPLIT_TYPES, strict=True))
     return b"".join([_TREE_PREFIX.pack(len(splits), len(sets)), *parts, sets])
 
 
