@@ -80,12 +80,13 @@ def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False, is
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
         return replace(entry, why_not=reason)
-    entry = _feature(column, cells, distinct, is_survival, column.values if is_trees else TEXTS_MAX)
+    entry = _feature(column, cells, distinct, is_survival, is_trees)
     return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
 
 
-def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool, texts_max: int) -> Input:
+def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool, is_trees: bool) -> Input:
     """Like `by_type`, but an integer may be a code, a count or an amount."""
+    texts_max = column.values if is_trees else TEXTS_MAX
     entry = by_type(column, cells, texts_max)
     if column.type != "integer":
         return entry
@@ -99,6 +100,9 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool, 
     if entry.kind == "categorical":
         if is_named_as_count(column.name):
             return _remarked(_numeric(column, cells), "numeric, because its name suggests a count")
+        if is_trees:
+            # As a category, a rare count would be treated as missing.
+            return _remarked(_numeric(column, cells), "single digits; trees can split them even if they are codes")
         return _remarked(entry, "a few single digits, so probably codes; if it is a count, make it numeric")
     if distinct == column.values >= IDENTIFIER_ROWS_MIN:
         return _remarked(entry, "all values differ, but are spread like amounts; remove it if it is an identifier")

@@ -51,6 +51,14 @@ def test_a_tree_draft_keeps_values_as_they_are_and_drops_ids(tmp_path):
     assert "[aggregation]" not in text
 
 
+def test_single_digits_are_numeric_so_that_rare_counts_keep_their_order(tmp_path):
+    path = table(tmp_path, babies=[at % 3 for at in range(119)] + [7], ill=[0, 1] * 60)
+
+    kinds = [recipe_of(text_of(draft_from_rows(path, "ill", is_trees=it))).columns[0].kind for it in (False, True)]
+
+    assert kinds == ["categorical", "numeric"]
+
+
 @pytest.mark.parametrize(
     ("labels", "setting"), [([0, 1], "scale_pos_weight"), (["no", "yes"], "class_weights"), ("abc", "class_weights")]
 )
