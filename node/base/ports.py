@@ -79,6 +79,11 @@ class TreeReader(Protocol):
 class StateReader(TreeReader, Protocol):
     """The state after the last committed block; read-only and synchronous."""
 
+    @property
+    def revision(self) -> object:
+        """A hashable value that changes whenever the state does, for use in cache keys."""
+        ...
+
     def get(self, key: bytes) -> bytes | None:
         """The value at `key`."""
         ...

@@ -97,6 +97,11 @@ class StateCache:
             end = key.find(_SEPARATOR, end + 1)
 
     @property
+    def revision(self) -> object:
+        """Changes whenever the state does."""
+        return self._state.revision
+
+    @property
     def top_levels(self) -> TopLevels:
         """The upper levels of the state's tree."""
         return self._state.top_levels

@@ -14,6 +14,7 @@ class MemoryState:
         self.values: dict[bytes, bytes] = {}
         self.pages: dict[int, bytes] = {}
         self.top_levels = TopLevels()
+        self.revision = 0
         self._order: list[bytes] = []
 
     def get(self, key: bytes) -> bytes | None:
@@ -47,3 +48,4 @@ class MemoryState:
             else:
                 self.pages[number] = page
         self.top_levels.apply(writes.top_levels)
+        self.revision += 1

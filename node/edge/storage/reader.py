@@ -99,6 +99,11 @@ class SqliteReader:
                 raise self._damaged(error) from error
         return self._top_levels
 
+    @property
+    def revision(self) -> bytes:
+        """The state's root."""
+        return self.top_levels.digest(0)
+
     def page(self, number: int) -> bytes | None:
         """A page of the state's tree."""
         page = self._value("SELECT keys FROM pages WHERE number = ?", number)

@@ -46,7 +46,7 @@ from node.edge.transport.session import Link, Session
 from node.edge.transport.stream import FrameStream
 from node.edge.transport.wire import Piece, encode_frame, ending
 
-SMALL_CHUNK_BYTES = 64 << 10
+SMALL_CHUNK_BYTES = 256 << 10
 """A queued final chunk up to this size is copied to set its `last` flag, which saves a frame."""
 
 

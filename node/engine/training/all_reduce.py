@@ -122,8 +122,14 @@ class AllReduce:
         return list(map(self._services.algorithm(step.job).weight, contributors))
 
     async def _layout(self, step: Step, previous: RunningRound | None) -> Layout:
-        """Only the leaves of an 8-bit job depend on the model, which this member may have to wait for."""
-        return (await self._models.base(step, previous))[1] if step.job.aggregation.bits == 8 else Layout.of(step.job)
+        """The leaves of an 8-bit job and of an exact one depend on the model, which this member may have to await."""
+        job, data = step.job, step.running.data
+        if not job.exact:
+            return (await self._models.base(step, previous))[1] if job.aggregation.bits == 8 else Layout.of(job)
+        # Loading the base state later in the round would evict the next one.
+        if data.layout is None:
+            data.layout = (await self._models.base(step, previous))[1]
+        return data.layout
 
     async def _leaves(self, step: Step, layout: Layout, owner: OrgId, work: Reduce) -> list[memoryview]:
         if owner != self._services.org:

@@ -14,6 +14,7 @@ from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.exchange import Served
+from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.job import FEDAVG, JobSpec
 from node.learning.spec.open_categories import has_open_columns
@@ -135,10 +136,10 @@ class EgressPolicy:
 
     def guard(self, served: Iterable[Served[Any]], state: StateReader) -> list[Served[Any]]:
         """Make the handlers refuse statistics, updates, shares, sums and models of jobs that violate the policy."""
-        jobs = view(state, training.CONTRACT)
+        jobs, read_job = view(state, training.CONTRACT), cached_query(state, training.job)
 
         def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
-            job = training.job(jobs, request.job)
+            job = read_job(request.job)
             if job is not None and self.violations(job) and not _is_for_start(jobs, request):
                 return NOT_SERVED
             return handler.why_not(peer, request)

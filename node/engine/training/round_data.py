@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Work
-from node.core.averaging.sum import Chunk, CommittedUpdate, Result
+from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
 
@@ -33,6 +33,8 @@ class RoundData:
         self.training_round = training_round
         self.own_input: OwnInput | None = None
         """None until this member's files have been checked."""
+        self.layout: Layout | None = None
+        """In an exact job, the round's layout, once it was needed."""
         self.statistics: dict[OrgId, SaltedStatistics] = {}
         self.inputs: dict[tuple[OrgId, int, int], list[Chunk]] = {}
         self.reduced: dict[tuple[int, int], tuple[tuple[OrgId, ...], Result]] = {}

@@ -24,16 +24,14 @@ from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_model, why_no_start
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.files import TrainingFiles
+from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.starts import start_digest
 from node.engine.training.threads import to_thread_if_large
-from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
-    CONTRACT,
     JobView,
     Phase,
-    TrainingRound,
     job,
     sums_of,
     training_round,
@@ -56,7 +54,8 @@ class Server:
     ) -> None:
         """`start_path` returns where a job's start file is stored."""
         self._org = org
-        self._state = state
+        self._job = cached_query(state, job)
+        self._record = cached_query(state, training_round)
         self._store = store
         self._running = running
         self._start_path = start_path
@@ -180,9 +179,3 @@ class Server:
     def _is_committed(self, id_: Digest, number: int, root: Digest) -> bool:
         record = self._record(id_, number)
         return record is not None and any((entry.org, entry.root) == (self._org, root) for entry in record.commitments)
-
-    def _job(self, id_: Digest) -> JobView | None:
-        return job(view(self._state, CONTRACT), id_)
-
-    def _record(self, id_: Digest, number: int) -> TrainingRound | None:
-        return training_round(view(self._state, CONTRACT), id_, number)

@@ -9,7 +9,7 @@ from node.base.machine import trim_heap
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-INLINE_BYTES_MAX = 16 << 10
+INLINE_BYTES_MAX = 256 << 10
 """Up to this size, hashing is faster than a thread switch, of which a round needs about twenty. Hashing more on the
 event loop would delay consensus votes."""
 TRIM_VALUES_MIN = 1 << 20

@@ -53,8 +53,8 @@ class Trainer:
         step.running.data.keep(OwnInput(record.base, encoded.update.root), encoded.update)
         shares = await self._secure.deal(step, encoded.update.seed) if job.aggregation.secure else None
         self._prefetch_leaves(step)
-        evaluation = (await asyncio.to_thread(store.metrics, job.id)).get(record.training_round - 1)
-        metric = self._services.algorithm(job).published_score(evaluation)
+        evaluations = {} if job.exact else await asyncio.to_thread(store.metrics, job.id)
+        metric = self._services.algorithm(job).published_score(evaluations.get(record.training_round - 1))
         if job.aggregation.max_update_billionths:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)

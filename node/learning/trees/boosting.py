@@ -19,6 +19,7 @@ from node.learning.trees.layout import CATEGORIES_MAX, Layout
 from node.learning.trees.objectives import (
     REGRESSION,
     child_weight_of,
+    class_weights_of,
     exponents_of,
     objective_of,
     outputs_of,
@@ -27,8 +28,8 @@ from node.learning.trees.objectives import (
 )
 from node.learning.trees.preparation import advance_preparation
 from node.learning.trees.splits import SPLIT, Scoring, Splits, best_splits, leaf_values, levels_of, node_sums, tree_of
-from node.learning.trees.state import LABELS_SUM, State, decode_state, encode_state
-from node.learning.trees.words import Integers, Total, require_possible
+from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State, decode_state, encode_state
+from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS, Integers, Total, require_possible
 from node.ml.ports import LearnerError
 
 GAIN_MIN: Final = 1e-6
@@ -71,7 +72,7 @@ class Boosting:
         self._candidates = features_of(preprocessing)
         self._layout = Layout.of(self._recipe, self._candidates)
         self.length = self._layout.length
-        """The number of words in every sum."""
+        """The most words in a sum."""
 
     def initial(self) -> bytes:
         """Return the state before the first sum."""
@@ -83,9 +84,25 @@ class Boosting:
         state = State(start.features, buckets=buckets, base=start.base, inherited=start.rounds)
         return encode_state(replace(state, trees=trees, settled_bytes=len(trees)))
 
+    def length_after(self, state: bytes) -> int:
+        """Return the number of words in the sum after `state`."""
+        current = decode_state(state)
+        reals, integers = 2, sum(map(edges.counts_in, current.buckets))
+        if current.sums == WEIGHTS_SUM:
+            reals, integers = 1, integers + 1 + sum(len(feature.categories or ()) for feature in current.features)
+        elif current.sums == LABELS_SUM:
+            reals += max(1, len(class_weights_of(self._recipe)))
+        elif current.growing:
+            first, sizes = (current.inherited + current.rounds) * self._outputs, current.sizes
+            for tree, splits in enumerate(current.growing, first):
+                integers += 2 * (len(splits) + 1) * sum(sizes[at] for at in self._layout.sample(current.usable, tree))
+        return REAL_WORDS * reals + INTEGER_WORDS * integers
+
     def advance(self, state: bytes, total: NDArray[np.integer]) -> bytes | Forest:
-        """Return the next state, or the model if the job is done. `total` is the untrusted sum of all words."""
-        require_possible(total.shape == (self.length,), "it has the wrong length")
+        """Return the next state, or the model if the job is done. `total` is the untrusted sum of all words.
+
+        Any words beyond `length_after` must be zero.
+        """
         current, words = decode_state(state), Total(total)
         if current.sums > LABELS_SUM:
             current = self._read_losses(current, words)

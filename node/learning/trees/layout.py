@@ -1,4 +1,4 @@
-"""The length of a job's sums, which is fixed before the bins are known, and the features that each tree gets."""
+"""The most words in a sum, which is fixed before the bins are known, and the features that each tree gets."""
 
 import hashlib
 import math
@@ -48,7 +48,7 @@ class Layout:
 
     @property
     def length(self) -> int:
-        """The number of words in every sum."""
+        """The most words in a sum."""
         settings = settings_of(self.recipe)
         nodes = (1 << settings.max_depth) - 1 if settings.pipeline else 1 << settings.max_depth - 1
         wide = [bins + 1 for bins, is_wide in zip(self.bins, self.is_wide, strict=True) if is_wide]
@@ -70,7 +70,7 @@ class Layout:
 
     @property
     def _wide_max(self) -> int:
-        """Every sum is as long as the longest, so a tree gets at most one numeric column more than its share."""
+        """To bound the length of a sum, a tree gets at most one numeric column more than its share."""
         return math.ceil(settings_of(self.recipe).colsample_bytree * sum(self.is_wide)) + 1
 
     @property

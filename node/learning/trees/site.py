@@ -45,7 +45,6 @@ class Site:
         self._objective, self._outputs = objective_of(self._recipe), outputs_of(self._recipe)
         self._class_weights = np.array(class_weights_of(self._recipe))
         self._layout = Layout.of(self._recipe, features_of(preprocessing))
-        self._length = self._layout.length
         self._binning: object = None
         """What `_columns` and `_nodes` were computed for."""
         self._columns: list[Bins] = []
@@ -58,11 +57,7 @@ class Site:
     def contribute(self, state: bytes) -> Words:
         """Return this member's words for the sum after `state`. Raises `LearnerError`."""
         current = decode_state(state)
-        words, at = np.zeros(self._length, np.int32), 0
-        for part in self._boost(current) if current.edges else self._prepare(current):
-            words[at : at + len(part)] = part
-            at += len(part)
-        return words
+        return np.concatenate([*(self._boost(current) if current.edges else self._prepare(current))])
 
     def held_out_outputs(self, state: bytes) -> Floats:
         """Return the margins of the held-out rows after the state's finished rounds, of shape (rows, outputs)."""

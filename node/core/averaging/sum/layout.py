@@ -16,13 +16,13 @@ narrow, and are encoded as in 24-bit jobs.
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import accumulate
 
 from node.ledger.contracts.training import JobView
 from node.ledger.contracts.training.aggregation import Aggregation
-from node.ledger.contracts.training.types import LEAF_VALUES
+from node.ledger.contracts.training.types import EXACT_PADDING_SLOTS, LEAF_VALUES
 
 BLOCK_VALUES = 1 << 16
 """Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""
@@ -58,6 +58,18 @@ class Layout:
     def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> "Layout":
         """The layout of a prepared job."""
         return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(wide))
+
+    def shortened(self, length: int) -> "Layout":
+        """The layout for a round of an exact job that needs only `length` values. It may have room for a few more.
+
+        The leaves shrink but keep their number and their padding, so the ledger's ranges still apply.
+        """
+        assert 0 < length <= self.length
+        # With smaller leaves, the salts could push a chunk over the size limit.
+        width = max(-(-length // self.count), LEAF_VALUES - EXACT_PADDING_SLOTS)
+        if width >= self.width:
+            return self
+        return replace(self, length=width * self.count, width=width, leaf=width + EXACT_PADDING_SLOTS)
 
     @property
     def count(self) -> int:

@@ -199,7 +199,9 @@ class SeedRecovery:
         if revealed.dealer not in self._roots:
             raise BadChunk("the shares do not belong to a contributor")
         row = self._round.row_of(holder)
-        self._verify(revealed.dealer, HASH_ROW, revealed.hashes)
+        # Every holder reveals the same hashes, which need verifying only once.
+        if all(revealed.hashes != known.hashes for known in self._revealed[revealed.dealer].values()):
+            self._verify(revealed.dealer, HASH_ROW, revealed.hashes)
         self._verify(revealed.dealer, row, revealed.shares)
         self._revealed[revealed.dealer][row] = revealed
 

@@ -100,11 +100,11 @@ class Trees(Algorithm):
     def layout(self, state: State) -> Layout:
         if (length := _boosting(state.preprocessing).length) != self.job.length:
             raise LearnerError(f"The histograms have {length} values, but the ledger says {self.job.length}.")
-        return Layout.of(self.job)
+        return Layout.of(self.job).shortened(_length_after(state.preprocessing, bytes(state.body)))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
         job, body = self.job.id, bytes(state.body)
-        progress = await asyncio.to_thread(_progress, state.preprocessing, body)
+        progress = _progress(state.preprocessing, body)
         every = max(EVALUATE_EVERY_MIN, -(-self._settings.n_estimators // EVALUATIONS_MAX))
         evaluates = progress.rounds > 0 and progress.rounds % every == 0
         data = await self._load(state, site)
@@ -112,10 +112,11 @@ class Trees(Algorithm):
             histograms = await _retrying(
                 site, partial(self.learner.histograms, job, state.preprocessing, data, body, evaluates=evaluates)
             )
-        if (length := len(histograms.words) // 4) != self.job.length:
-            raise LearnerError(f"The training process returned {length} values, but the job sums {self.job.length}.")
+        words = np.frombuffer(histograms.words, "<i4")
+        if len(words) != (length := _length_after(state.preprocessing, body)):
+            raise LearnerError(f"The training process returned {len(words)} values, but the round sums {length}.")
         await site.record_boosting(progress, histograms.evaluation)
-        return Integers(np.frombuffer(histograms.words, "<i4"))
+        return Integers(np.pad(words, (0, self.layout(state).length - length)))
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         if record.candidates != self.job.terms.participants:
@@ -171,6 +172,11 @@ def _limits(encoded: bytes) -> tuple[int, int]:
 @lru_cache(maxsize=CACHED_MAX)
 def _boosting(preprocessing: bytes) -> Boosting:
     return Boosting(read_preprocessing(preprocessing), None)
+
+
+@lru_cache(maxsize=1)
+def _length_after(preprocessing: bytes, state: bytes) -> int:
+    return _boosting(preprocessing).length_after(state)
 
 
 def _progress(preprocessing: bytes, state: bytes) -> BoostingProgress:

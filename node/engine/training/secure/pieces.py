@@ -18,6 +18,8 @@ T = TypeVar("T")
 DEALT_BYTES_MAX = 8 << 10
 REVEALED_BYTES_MAX = 1 << 20
 """The size limits of the responses. Each is about twice the largest size for 64 participants."""
+REVEALED_BYTE_COST = 16
+"""Shares have many small proofs, so a byte of them counts as this many bytes of an update."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +88,7 @@ class RevealPiece:
         return RevealRequest(self.round.job, self.round.training_round)
 
     async def take(self, index: int, message: bytes | memoryview) -> bool:
-        dealers = await to_thread_if_large(len(message), self._add, message)
+        dealers = await to_thread_if_large(REVEALED_BYTE_COST * len(message), self._add, message)
         self.on_added()
         if not dealers.issuperset(self.recovery.lacking):
             raise PeerRefused(f"{self.holder} does not have the shares of every contributor")

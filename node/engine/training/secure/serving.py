@@ -12,11 +12,11 @@ from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.exchange import Chunks, Served
 from node.engine.training.access import why_no_access
+from node.engine.training.job_cache import cached_query
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.secure.holding import Holdings
 from node.engine.training.secure.pieces import Revealed, RevealRequest, SharesRequest
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobView, Phase, TrainingRound, job, training_round
+from node.ledger.contracts.training import JobView, Phase, TrainingRound, job, training_round
 
 NOT_A_PARTICIPANT = "only the participants of a secure job may fetch its shares"
 
@@ -28,7 +28,8 @@ class ShareServer:
         self, org: OrgId, state: StateReader, holdings: Holdings, running: Mapping[tuple[Digest, int], RunningRound]
     ) -> None:
         self._org = org
-        self._state = state
+        self._job = cached_query(state, job)
+        self._training_round = cached_query(state, training_round)
         self._holdings = holdings
         self._running = running
 
@@ -77,7 +78,7 @@ class ShareServer:
 
     def _round(self, request: SharesRequest | RevealRequest) -> tuple[JobView, TrainingRound, RoundData]:
         """Raises `BulkRefused` if the round is not running here."""
-        job_view, record = job(view(self._state, CONTRACT), request.job), self._record(request)
+        job_view, record = self._job(request.job), self._record(request)
         running = self._running.get((request.job, request.training_round))
         if job_view is None or record is None or running is None:
             raise BulkRefused(f"round {request.training_round} is not running at {self._org}")
@@ -85,9 +86,9 @@ class ShareServer:
 
     def _secure_job(self, peer: OrgId, id_: Digest) -> JobView | None:
         """The job, if it is secure and `peer` is one of its participants."""
-        job_view = job(view(self._state, CONTRACT), id_)
+        job_view = self._job(id_)
         is_permitted = job_view is not None and job_view.aggregation.secure and peer in job_view.terms.participants
         return job_view if is_permitted else None
 
     def _record(self, request: SharesRequest | RevealRequest) -> TrainingRound | None:
-        return training_round(view(self._state, CONTRACT), request.job, request.training_round)
+        return self._training_round(request.job, request.training_round)

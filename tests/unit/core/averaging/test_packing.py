@@ -20,6 +20,22 @@ def test_the_total_is_the_weighted_sum(length, width):
     assert np.array_equal(Total(layout, [reduced(updates, weights)], weights).values(), weights @ rows)
 
 
+@pytest.mark.parametrize(("needed", "width"), [(1, 248), (40_000, 295), (276_824, 2036)])
+def test_a_shortened_layout_keeps_the_leaves_and_their_padding(needed, width):
+    full = Layout(276_824, 2040, 2048)
+    layout = full.shortened(needed)
+    rows = np.random.default_rng(needed).integers(VALUE_MIN, VALUE_MAX, (2, layout.length))
+
+    updates = [pack_update(layout, Integers(row), SEED).update for row in rows]
+
+    assert (layout.count, layout.width, layout.leaf) == (full.count, width, width + 8)
+    assert np.array_equal(Total(layout, [reduced(updates, [1, 1])], [1, 1]).values(), rows.sum(axis=0))
+
+
+def test_a_layout_with_the_smallest_leaves_is_not_shortened():
+    assert Layout(700, 175, 256).shortened(5) == Layout(700, 175, 256)
+
+
 @pytest.mark.parametrize("value", [VALUE_MAX + 1, VALUE_MIN - 1, 1 << 70, 0.5, float("nan")])
 def test_a_value_that_does_not_fit_is_rejected(value):
     with pytest.raises(RuleError, match="integers of at most 22 bits"):

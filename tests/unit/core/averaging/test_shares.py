@@ -7,7 +7,7 @@ import pytest
 
 from node.base.ports import BadChunk
 from node.core.averaging.sum import shamir
-from node.core.averaging.sum.shares import SeedRecovery, UnmaskError, reveal, revealed_seeds, verify_dealt
+from node.core.averaging.sum.shares import UnmaskError, reveal, revealed_seeds, verify_dealt
 from tests.tools.secure_round import Participants, secret
 
 
@@ -81,8 +81,9 @@ def test_a_holder_accepts_only_its_own_row_under_the_dealers_root(group):
             verify_dealt(group.round, dealer, "b", dealing.root, wrong)
 
 
-def test_a_holder_cannot_reveal_forged_or_misplaced_shares(group):
-    recovery = SeedRecovery(group.round, {org: group.dealing(org).root for org in "abcd"})
+@pytest.mark.parametrize("earlier", ["", "d"])
+def test_a_holder_cannot_reveal_forged_or_misplaced_shares(group, earlier):
+    recovery = group.recovery("abcd", earlier)
     honest = reveal(group.round, "abcd", "a", group.dealing("a").shares_for("b"))
     first, second = honest.shares.cells
 

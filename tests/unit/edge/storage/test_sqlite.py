@@ -99,6 +99,7 @@ async def test_the_state_is_the_one_in_memory(written: tuple[SqliteStore, Memory
     assert dict(store.state.scan(b"")) == chain.state.values
     assert list(store.state.stored_tree()) == whole_tree(chain)
     assert state_root(store.state) == chain.certified[-1].block.header.state_root
+    assert store.state.revision == state_root(store.state)
     assert list(store.state.scan(b"sharing/data/")) == list(chain.state.scan(b"sharing/data/"))
     assert data_set(view(store.state, "sharing"), "ada/d0") is not None
     assert store.state.get(b"nothing") is None

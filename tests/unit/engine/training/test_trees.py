@@ -128,6 +128,20 @@ async def test_the_job_waits_for_a_member_that_restarts(tmp_path, number, phase)
         assert world.job.training_round == LAST
 
 
+@pytest.mark.parametrize(("count", "phase"), first_only((3, Phase.REDUCING), (3, Phase.CLOSING), (2, Phase.REDUCING)))
+async def test_sums_shrink_to_the_bins_that_exist_also_after_a_restart(tmp_path, count, phase):
+    async with TreeWorld(tmp_path, count, tree_recipe(n_estimators=2, max_depth=6, max_bin=256)) as world:
+        sizes, killed = [], world.kill_at("m1", 6, phase)
+        world.tamper = lambda sender, receiver, chunk: sizes.append(len(chunk)) or chunk
+        world.approve()
+        await world.until(lambda job: bool(killed))
+        await asyncio.sleep(5)
+        world.members["m1"].start()
+
+        assert_centralized(world, await world.finished())
+        assert 0 < max(sizes) < 3 * world.job.length / count / 2
+
+
 async def test_a_worker_that_dies_is_replaced(tmp_path):
     async with TreeWorld(tmp_path, 2) as world:
         learner = world.members["m1"].learner

@@ -88,9 +88,11 @@ def test_class_weights_multiply_capped_sample_weights(task, change, class_weight
 @pytest.mark.parametrize(("task", "pipeline"), DIGESTS)
 def test_every_cpu_computes_the_same_states(task, pipeline):
     """Members must agree on every state. A change of these digests needs a new `Trees.version`."""
-    steps, forest = mixed_problem(task, weighted=True, holds_out=True, pipeline=pipeline).transcript()
+    problem = mixed_problem(task, weighted=True, holds_out=True, pipeline=pipeline)
+    (steps, forest), size = problem.transcript(), 4 * Boosting(problem.preprocessing).length
 
-    transcript = b"".join(state + words.astype("<i4").tobytes() for state, words in steps) + encode_forest(forest)
+    sums = b"".join(state + words.astype("<i4").tobytes().ljust(size, b"\0") for state, words in steps)
+    transcript = sums + encode_forest(forest)
 
     assert hashlib.sha256(transcript).hexdigest()[:16] == DIGESTS[task, pipeline]
 
@@ -116,7 +118,8 @@ def test_a_job_stays_within_its_bounds(pipeline):
     steps, forest = problem.transcript()
 
     assert len(steps) == sums_max(recipe)
-    assert {len(words) for _, words in steps} == {boosting.length} == {length_bound(recipe)}
+    assert [len(words) for _, words in steps] == [boosting.length_after(state) for state, _ in steps]
+    assert max(len(words) for _, words in steps) <= boosting.length == length_bound(recipe)
     assert forest_of(problem.preprocessing, encode_forest(forest)).rounds == 4
 
 
