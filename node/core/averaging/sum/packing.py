@@ -20,7 +20,7 @@ from node.core.averaging.sum.integers import (
 from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import CommittedUpdate
 from node.core.averaging.sum.masks import Masker
-from node.ledger.contracts.training.types import EXPONENT_MIN
+from node.ledger.contracts.training.types import EXPONENT_MIN, LEAF_VALUES
 
 
 class Contribution(ABC):
@@ -112,10 +112,13 @@ def _padded(layout: Layout, block: Block, values: Int32s, seed: bytes) -> Int32s
     by its update. Without padding, that difference could be brute-forced in a leaf of one or two values.
     """
     leaves = np.empty((block.stop - block.start, layout.leaf), np.int32)
+    # Only exact jobs pad every large leaf. Other jobs fill the whole leaf first, as earlier releases do.
+    is_sparse = layout.leaf > max(layout.width, LEAF_VALUES)
     for row, slots in enumerate(leaves):
         used = values[row * layout.width : (row + 1) * layout.width]
+        first = used.size if is_sparse else 0
         if used.size < layout.leaf:
             stream = hashlib.shake_256(b"lepton/filling" + seed + (block.start + row).to_bytes(8, "big"))
-            slots[used.size :] = np.frombuffer(stream.digest(4 * (layout.leaf - used.size)), "<i4") >> 32 - VALUE_BITS
+            slots[first:] = np.frombuffer(stream.digest(4 * (layout.leaf - first)), "<i4") >> 32 - VALUE_BITS
         slots[: used.size] = used
     return leaves.reshape(-1)

@@ -360,6 +360,7 @@ def test_any_change_of_one_count_or_histogram_cell_is_rejected(task):
 def test_hostile_sums_give_an_error_or_a_valid_state(task):
     problem = mixed_problem(task, n_estimators=2, holds_out=True, reg_lambda=0.0)
     boosting, (steps, _), rng = Boosting(problem.preprocessing), problem.transcript(), np.random.default_rng(0)
+    steps = [(state, np.pad(words, (0, boosting.length - len(words)))) for state, words in steps]
 
     for at, (state, words) in enumerate(steps):
         totals = [0 * words, -words, 511 * words, words[1:], rng.integers(-(2**31), 2**31, len(words), np.int32)]
