@@ -16,7 +16,6 @@ SETTINGS = {"pipeline": False, "colsample_bytree": 1.0, "n_estimators": 15, "max
 def xgboost_margins(problem, forest, bins):
     recipe, rows = problem.preprocessing.recipe, problem.rows
     weights = np.ones(rows.count) if rows.weights is None else rows.weights
-    weights = np.minimum(weights / weights[weights > 0].mean(), 10)
     if recipe.classes:
         weights = weights * np.array(class_weights_of(recipe))[rows.labels.astype(int)]
     types = ["q" if feature.categories is None else "c" for feature in forest.features]
@@ -76,6 +75,20 @@ def test_margins_match_xgboost(task, change):
 )
 def test_class_weights_match_xgboost(task, change):
     assert_same_margins(mixed_problem(task, count=4000, weighted=True, categorical=False, **SETTINGS | change))
+
+
+@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize(("scale", "outliers"), [(1e-4, 1), (80, 1), (1e12, 1), (1, 1e4)])
+def test_raw_weights_match_xgboost(task, scale, outliers):
+    settings = {"min_child_weight": 5 * scale, "reg_lambda": min(scale, 1.0)} if scale < 1 else {}
+    if scale > 1e9:
+        # Otherwise, leaves of single rows tie.
+        settings = {"max_depth": 2}
+    problem = mixed_problem(task, count=4000, weighted=True, categorical=False, **SETTINGS | settings)
+    problem.rows.weights[:] *= scale
+    problem.rows.weights[:10] *= outliers
+
+    assert_same_margins(problem, tolerance=2e-5 if outliers == 1 else 1e-3)
 
 
 def hard_problem(task, count, **settings):

@@ -23,6 +23,7 @@ from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numer
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
+from node.learning.spec.trees import WEIGHT_MAX, WEIGHT_MIN
 from node.ml.ports import LearnerError
 from node.tables import (
     Batch,
@@ -181,7 +182,7 @@ def parse_rows(
     if labelled:
         labels = _labels(recipe, table, rows)
         if recipe.weight is not None:
-            weights = _weights(_Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
+            weights = _weights(recipe, _Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
     return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
@@ -229,9 +230,13 @@ def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
     return pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells) if _is_text(cells) else cells
 
 
-def _weights(column: _Column) -> Floats:
+def _weights(recipe: Recipe, column: _Column) -> Floats:
     values = _floats(column, (), "sample weights must be numeric")
-    column.reject_where(~(values > 0), "the sample weight must be greater than 0; remove rows that should not count")
+    column.reject_where(np.isnan(values), "the sample weight is missing; fill it in, or remove the row")
+    column.reject_where(values <= 0, "the sample weight must be greater than 0; remove rows that should not count")
+    if recipe.is_trees:
+        limits = f"trees need sample weights from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}; rescale them, or remove the row"
+        column.reject_where((values < WEIGHT_MIN) | (values > WEIGHT_MAX), limits)
     return values
 
 

@@ -319,7 +319,10 @@ class Recipe(StrictModel):
     Without it, they are derived from `seed`.
     """
     weight: Text | None = None
-    """The column of sample weights, which is not a feature. Weights are capped at ten times the mean."""
+    """The column of sample weights, which is not a feature. Weights must be positive.
+
+    Trees use them as they are. Other models cap them at ten times the mean.
+    """
     held_out: bool | Text | Latest = False
     """Whether each participant holds out a fifth of its rows to evaluate every round's model.
 

@@ -12,6 +12,9 @@ DEPTH_MAX: Final = 10
 ESTIMATORS_MAX: Final = 10_000
 WORDS_MAX: Final = 1 << 24
 """The most words in a sum. Every participant holds several copies of them."""
+WEIGHT_MIN: Final = 1e-30
+WEIGHT_MAX: Final = 1e20
+"""The range of sample weights. Within it, the weighted squared errors of any labels fit an exact sum."""
 TREES_NOT_PRIVATE: Final = "trees cannot be differentially private, because they grow from exact sums without noise"
 TREES_NOT_SURVIVAL: Final = "trees cannot predict survival, because the Cox loss compares rows with each other"
 NOT_FOR_TREES: Final = {
@@ -39,9 +42,9 @@ class Trees(StrictModel):
     max_bin: int = Field(default=256, ge=4, le=256)
     """The most bins of a numeric column, including the one for missing values."""
     min_child_weight: float | None = Field(default=None, gt=0, le=1e9)
-    """The least sum of Hessians in a leaf. The default needs at least 20 rows of weight 1.
+    """The least sum of Hessians in a leaf. Sample weights and class weights multiply each row's Hessian.
 
-    It is 20 for regression, 5 for two classes, and 10 for more.
+    The default is 20 for regression, 5 for two classes, and 10 for more.
     """
     reg_lambda: float = Field(default=1.0, ge=0, le=1e9)
     """The L2 penalty on leaf values."""

@@ -33,7 +33,10 @@ from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS, Integers, Total
 from node.ml.ports import LearnerError
 
 GAIN_MIN: Final = 1e-6
-"""XGBoost's least gain of a split. It is multiplied by a mean squared error below 1, so that tiny labels work."""
+"""XGBoost's least gain of a split. A mean squared error or mean weight below 1 scales it, so that tiny ones work."""
+SMALL_WEIGHT: Final = 0.25
+LEAVES_MIN: Final = 32
+"""Sample weights with a mean below `SMALL_WEIGHT` must suffice for this many leaves, or for a full tree."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +160,8 @@ class Boosting:
         """Add a level to every growing tree, and finish those that reach the last one."""
         scale = min(1.0, state.training_loss[-1]) if self._objective == REGRESSION else 1.0
         exponents = state.exponents[0], state.exponents[1]
-        scoring = Scoring(self._settings, child_weight_of(self._recipe), GAIN_MIN * scale * scale, exponents)
+        gain_min = GAIN_MIN * scale * scale * min(1.0, state.mean_weight)
+        scoring = Scoring(self._settings, child_weight_of(self._recipe), gain_min, exponents)
         grown = self._add_levels(scoring, state, total)
         finished = [(splits, sums) for splits, sums in grown if levels_of(splits) == self._settings.max_depth]
         trees = [encode_tree(tree_of(scoring, splits, sums, state.features, state.edges)) for splits, sums in finished]
@@ -185,7 +189,7 @@ class Boosting:
             level, children = best_splits(scoring, histograms, sums, features, sizes, is_categorical)
             grown.append((np.concatenate([splits, level]), children))
         if not state.trees:
-            _require_weight(scoring, max(float(scoring.cover(root)) for root in roots))
+            _require_weight(scoring, max(float(scoring.cover(root)) for root in roots), state.mean_weight)
         return grown
 
     def _plan(self, state: State) -> State:
@@ -214,7 +218,15 @@ def _best_round(state: State) -> int | None:
     return min(candidates, key=state.validation_loss.__getitem__, default=None)
 
 
-def _require_weight(scoring: Scoring, cover: float) -> None:
+def _require_weight(scoring: Scoring, cover: float, mean_weight: float) -> None:
+    settings = scoring.settings
+    leaves = min(LEAVES_MIN, 1 << settings.max_depth)
+    if mean_weight < SMALL_WEIGHT and cover < leaves * max(scoring.child_weight, settings.reg_lambda):
+        raise LearnerError(
+            f"The sample weights are too small for min_child_weight = {scoring.child_weight:g} and reg_lambda = "
+            f"{settings.reg_lambda:g}: their mean is {mean_weight:.3g}, so the Hessians of all training rows sum to "
+            f"only {cover:.3g}. Multiply both settings by that mean, or divide every member's weights by it."
+        )
     if cover < 2 * scoring.child_weight:
         raise LearnerError(
             f"No split is possible: the Hessians of all training rows sum to {cover:.3g}, but each of two leaves needs "

@@ -111,7 +111,7 @@ def exponents_of(objective: Objective, weight: float, loss: float, step: float) 
       e^(2 step) < 8^step. Its Hessian is at most twice its gradient.
     """
     if objective == REGRESSION:
-        bounds = weight * max(loss, _RMSE_MIN), weight
+        bounds = weight * max(loss, _RMSE_MIN / math.sqrt(min(weight, 1.0))), weight
     else:
         mean = min(1.0, math.ldexp(min(max(loss, _LOG_LOSS_MIN), 1.0), math.ceil(3 * min(step, 10.0))))
         bounds = weight * mean, weight * min(2 * mean, 0.5)

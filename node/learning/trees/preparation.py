@@ -1,4 +1,4 @@
-"""The sums before the first tree. They find the weights' scale, the initial margins, the categories and the bin edges.
+"""The sums before the first tree. They find the total weight, the initial margins, the categories and the bin edges.
 
 `Site` writes the reals of a sum first, then the counts, and `advance_preparation` reads them in that order.
 """

@@ -4,7 +4,6 @@ Each row is rounded by itself, and only integers are added, so the pooled sum do
 """
 
 from collections.abc import Iterator
-from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -32,9 +31,6 @@ from node.learning.trees.words import (
     exact_sum,
     require_range,
 )
-
-WEIGHT_RATIO_MAX: Final = 10.0
-"""Sample weights are capped at this multiple of their pooled mean."""
 
 
 class Site:
@@ -71,15 +67,15 @@ class Site:
             yield encode_reals([exact_sum(weights)])
             yield encode_integers(np.array([np.count_nonzero(weights)]))
         elif state.sums == LABELS_SUM:
-            yield encode_reals(self._label_sums(state))
+            yield encode_reals(self._label_sums())
         else:
             self._update_margins(state)
             yield encode_reals(self._losses(state, None))
         yield from map(encode_integers, self._counts(state))
 
-    def _label_sums(self, state: State) -> list[int]:
+    def _label_sums(self) -> list[int]:
         training = self._table.training
-        every = np.broadcast_to(self._weights(state, slice(None)), self._table.count)
+        every = np.broadcast_to(self._weights(slice(None)), self._table.count)
         weights, labels = every[:training], self._table.labels[:training]
         sums = [exact_sum(weights[labels == label]) for label in range(len(self._class_weights))]
         return [exact_sum(weights), exact_sum(every[training:]), *(sums or [exact_sum(weights * labels)])]
@@ -124,7 +120,7 @@ class Site:
         for part, (first, end) in enumerate([(0, table.training), (table.training, table.count)]):
             for start in range(first, end, BLOCK_ROWS):
                 rows = slice(start, min(start + BLOCK_ROWS, end))
-                weights = self._weights(state, rows)
+                weights = self._weights(rows)
                 losses, gradients, hessians = derivatives(self._objective, self._margins[:, rows], table.labels[rows])
                 sums[part] += exact_sum(losses * weights)
                 if pairs is not None and not part:
@@ -136,11 +132,9 @@ class Site:
                     pairs.imag[:, rows] = np.maximum(np.rint(hessians, out=hessians), weights > 0, out=hessians)
         return sums
 
-    def _weights(self, state: State, rows: slice) -> Floats:
+    def _weights(self, rows: slice) -> Floats:
         """The rows' weights, or a single one for all."""
-        weights = np.ones(1)
-        if self._table.weights is not None:
-            weights = np.minimum(self._table.weights[rows] / state.mean_weight, WEIGHT_RATIO_MAX)
+        weights = np.ones(1) if self._table.weights is None else self._table.weights[rows]
         if (self._class_weights != 1).any():
             weights = weights * self._class_weights[self._table.labels[rows].astype(np.intp)]
         return weights

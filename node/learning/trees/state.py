@@ -20,7 +20,7 @@ from node.ml.ports import LearnerError
 WEIGHTS_SUM: Final = 0
 """Counts the training rows and categories, and adds up the sample weights."""
 LABELS_SUM: Final = 1
-"""Adds up the normalized weights and the labels. Every later sum has the losses."""
+"""Adds up the labels, and the weights including class weights. Every later sum has the losses."""
 
 _LENGTH: Final = struct.Struct("<I")
 _ARRAYS: Final[dict[str, Any]] = {
@@ -43,6 +43,7 @@ class State:
     rows: int = 0
     """The number of training rows whose weight is not zero."""
     mean_weight: float = 1.0
+    """The mean of the training rows' sample weights."""
     weights: tuple[float, ...] = ()
     """The total weight of the training rows, and that of the validation rows."""
     base: tuple[float, ...] = ()

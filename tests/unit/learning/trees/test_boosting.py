@@ -14,6 +14,7 @@ from sklearn.metrics import log_loss, root_mean_squared_error
 
 from node.learning.spec.forest import LEAF, Forest
 from node.learning.spec.forest_codec import encode_forest, forest_of
+from node.learning.spec.trees import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.trees.boosting import Boosting, length_bound, sums_max
 from node.learning.trees.layout import Layout
 from node.learning.trees.prediction import margins
@@ -27,18 +28,17 @@ from tests.tools.naive_boosting import naive_boosting
 X, Z, NOISE = uniform(3, 400)
 EXACT = {"n_estimators": 1, "learning_rate": 1.0, "reg_lambda": 0.0, "max_depth": 1}
 DIGESTS = {
-    ("regression", True): "2710a23f14e7f18c",
-    ("binary", True): "5abb70840b92b037",
-    ("multi", True): "3aa27e52fb58f96d",
-    ("binary", False): "8297f23d9b160d14",
+    ("regression", True): "e1d99bc485a8de88",
+    ("binary", True): "a14264c89b4cfc70",
+    ("multi", True): "6687e2f347e769ca",
+    ("binary", False): "78ce36780e8767c2",
 }
 
 
 def assert_matches_naive_boosting(problem, class_weights=None):
     forest, bins = problem.with_bins()
     rows = problem.rows
-    weights = np.ones(rows.count) if rows.weights is None else rows.weights
-    weights = np.minimum(weights / weights[weights > 0].mean(), 10)
+    weights = np.ones(rows.count) if rows.weights is None else rows.weights.copy()
     if class_weights:
         weights *= np.array(class_weights)[rows.labels.astype(int)]
     categorical = [feature.categories is not None for feature in forest.features]
@@ -78,7 +78,7 @@ def test_a_categorical_split_is_the_best_of_all_subsets():
     ("task", "change", "class_weights"),
     [("binary", {"scale_pos_weight": 3.0}, [1, 3]), ("multi", {"class_weights": {"b": 0.5, "c": 4.0}}, [1, 0.5, 4])],
 )
-def test_class_weights_multiply_capped_sample_weights(task, change, class_weights):
+def test_class_weights_multiply_raw_sample_weights(task, change, class_weights):
     problem = mixed_problem(task, weighted=True, categorical=False, colsample_bytree=1.0, **change)
     problem.rows.weights[:3] = 500
 
@@ -283,6 +283,27 @@ def test_the_units_of_the_label_do_not_matter(scale, offset):
     np.testing.assert_allclose((moved.margins(forest) - offset) / scale, problem.margins(problem.train()), rtol=1e-5)
 
 
+@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize("scale", [2.0**-90, 2.0**24])
+def test_scaling_the_weights_with_the_regularizers_changes_no_prediction(task, scale):
+    plain, scaled = (mixed_problem(task, weighted=True, min_child_weight=5 * by, reg_lambda=by) for by in (1.0, scale))
+    scaled.rows.weights[:] *= scale
+
+    assert np.array_equal(scaled.margins(scaled.train()), plain.margins(plain.train()))
+
+
+@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize("heavy", [1, 200, 400])
+def test_the_extremes_of_weights_and_labels_do_not_overflow(task, heavy):
+    labels = np.where(X > 0.5, 1e30, -1e30) if task == "regression" else X > 0.5
+    weights = np.where(np.arange(400) < heavy, WEIGHT_MAX, WEIGHT_MIN)
+    problem = problem_of(task, {"x": X, "z": Z}, labels, weights=weights, **SMALL)
+
+    forest = forest_of(problem.preprocessing, encode_forest(problem.train()))
+
+    assert forest.training_loss[-1] <= forest.training_loss[0]
+
+
 def test_an_outlier_is_not_clipped():
     labels = np.where(np.arange(400) == 0, 1e4, X)
 
@@ -336,6 +357,8 @@ def test_a_class_without_rows_is_never_predicted():
         ("regression", np.ones(400), X, None, "No column can be split"),
         ("regression", X[:39], X[:39], None, "sum to 39, but .* min_child_weight = 20"),
         ("binary", X, np.arange(400) < 3, None, "Lower min_child_weight"),
+        ("regression", X, X, np.full(400, 0.2), "too small for min_child_weight = 20 .* mean is 0.2,"),
+        ("binary", X, X > 0.5, np.full(400, WEIGHT_MIN), "too small for min_child_weight = 5"),
     ],
 )
 def test_data_with_nothing_to_learn_is_an_error(task, x, labels, weights, message):
