@@ -3,14 +3,15 @@
 See docs/internals/trees.md. The daemon runs this module, so it imports neither pyarrow nor PyTorch.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.spec.forest import Feature, Forest
-from node.learning.spec.forest_codec import decode_trees, encode_tree
+from node.learning.spec.forest import Feature, Forest, Tree
+from node.learning.spec.forest_codec import FOREST_BYTES_MAX, SET_MEMBERS_MAX, TREES_MAX, decode_trees, encode_tree
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.trees import edges
@@ -85,7 +86,9 @@ class Boosting:
         self._check_start(start)
         trees = b"".join(map(encode_tree, start.trees))
         state = State(start.features, buckets=buckets, base=start.base, inherited=start.rounds)
-        return encode_state(replace(state, trees=trees, settled_bytes=len(trees)))
+        return encode_state(
+            replace(state, trees=trees, settled_bytes=len(trees), set_members=_set_members(start.trees))
+        )
 
     def length_after(self, state: bytes) -> int:
         """Return the number of words in the sum after `state`."""
@@ -154,7 +157,14 @@ class Boosting:
     def _is_done(self, state: State) -> bool:
         patience, best = self._settings.early_stopping_rounds, _best_round(state)
         is_stalled = patience is not None and best is not None and state.rounds - best >= patience
-        return is_stalled or state.rounds == self._settings.n_estimators
+        # A start forest may be full already, but the model needs its loss.
+        is_full = bool(state.training_loss) and self._is_full(state)
+        return is_stalled or is_full or state.rounds == self._settings.n_estimators
+
+    def _is_full(self, state: State) -> bool:
+        """Whether the forest has reached half of a model file's limit. One round adds less than the other half."""
+        trees = (state.inherited + state.rounds) * self._outputs
+        return max(len(state.trees) / FOREST_BYTES_MAX, trees / TREES_MAX, state.set_members / SET_MEMBERS_MAX) >= 0.5
 
     def _grow(self, state: State, total: Total) -> State:
         """Add a level to every growing tree, and finish those that reach the last one."""
@@ -164,13 +174,14 @@ class Boosting:
         scoring = Scoring(self._settings, child_weight_of(self._recipe), gain_min, exponents)
         grown = self._add_levels(scoring, state, total)
         finished = [(splits, sums) for splits, sums in grown if levels_of(splits) == self._settings.max_depth]
-        trees = [encode_tree(tree_of(scoring, splits, sums, state.features, state.edges)) for splits, sums in finished]
+        trees = [tree_of(scoring, splits, sums, state.features, state.edges) for splits, sums in finished]
         return replace(
             state,
             growing=tuple(splits for splits, _ in grown[len(finished) :]),
             latest=tuple(splits for splits, _ in finished),
             latest_values=tuple(leaf_values(scoring, sums) for _, sums in finished),
-            trees=b"".join([state.trees, *trees]),
+            trees=b"".join([state.trees, *map(encode_tree, trees)]),
+            set_members=state.set_members + _set_members(trees),
             settled_bytes=len(state.trees),
             rounds=state.rounds + bool(finished),
         )
@@ -216,6 +227,10 @@ def _best_round(state: State) -> int | None:
     # A continued model may stay as it was, but a new one has at least one round.
     candidates = range(0 if state.inherited else 1, len(state.validation_loss))
     return min(candidates, key=state.validation_loss.__getitem__, default=None)
+
+
+def _set_members(trees: Iterable[Tree]) -> int:
+    return sum(len(categories) for tree in trees for categories in tree.right_categories.values())
 
 
 def _require_weight(scoring: Scoring, cover: float, mean_weight: float) -> None:

@@ -64,6 +64,8 @@ class State:
     """The finished trees, including the inherited ones."""
     settled_bytes: int = 0
     """The length of `trees` without the latest ones."""
+    set_members: int = 0
+    """The number of categories that go right, over all splits of `trees`."""
     inherited: int = 0
     rounds: int = 0
     """The number of boosting rounds that this job has finished."""

@@ -13,7 +13,7 @@ from scipy.special import expit, softmax
 from sklearn.metrics import log_loss, root_mean_squared_error
 
 from node.learning.spec.forest import LEAF, Forest
-from node.learning.spec.forest_codec import encode_forest, forest_of
+from node.learning.spec.forest_codec import encode_forest, encode_tree, forest_of
 from node.learning.spec.trees import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.trees.boosting import Boosting, length_bound, sums_max
 from node.learning.trees.layout import Layout
@@ -28,10 +28,10 @@ from tests.tools.naive_boosting import naive_boosting
 X, Z, NOISE = uniform(3, 400)
 EXACT = {"n_estimators": 1, "learning_rate": 1.0, "reg_lambda": 0.0, "max_depth": 1}
 DIGESTS = {
-    ("regression", True): "e1d99bc485a8de88",
-    ("binary", True): "a14264c89b4cfc70",
-    ("multi", True): "6687e2f347e769ca",
-    ("binary", False): "78ce36780e8767c2",
+    ("regression", True): "1a08244cce11bfd3",
+    ("binary", True): "06c97f11f60f7e62",
+    ("multi", True): "dc147470ae4283c6",
+    ("binary", False): "efda2717125c1329",
 }
 
 
@@ -152,6 +152,21 @@ def test_the_best_round_is_also_kept_at_the_last_round_but_only_with_early_stopp
     patient, plain = overfitting(n_estimators=8, early_stopping_rounds=50).train(), overfitting(n_estimators=8).train()
 
     assert patient.rounds == np.argmin(patient.validation_loss) < plain.rounds == 8
+
+
+@pytest.mark.parametrize("limit", ["FOREST_BYTES_MAX", "TREES_MAX", "SET_MEMBERS_MAX"])
+def test_a_job_ends_with_its_trees_before_they_exceed_a_limit_of_model_files(limit, monkeypatch):
+    problem = mixed_problem("regression", n_estimators=8, pipeline=False, colsample_bytree=1.0)
+    whole = problem.train()
+    members = sum(len(own) for tree in whole.trees for own in tree.right_categories.values())
+    sizes = {"FOREST_BYTES_MAX": sum(len(encode_tree(tree)) for tree in whole.trees), "TREES_MAX": 8}
+    monkeypatch.setattr(f"node.learning.trees.boosting.{limit}", sizes.get(limit, members))
+
+    forest = forest_of(problem.preprocessing, encode_forest(problem.train()))
+
+    assert 0 < forest.rounds < 8
+    assert forest.training_loss == whole.training_loss[: forest.rounds + 1]
+    assert problem.train(start=forest).rounds == forest.rounds
 
 
 def test_early_stopping_needs_validation_rows():
