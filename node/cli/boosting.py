@@ -5,7 +5,7 @@ from typing import Final
 
 from node.api.shapes import Boosting, Job
 from node.app.common.units import counted
-from node.app.jobs.progress import LOSS_NAMES, early_stop, format_loss, pooled_losses, round_count
+from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_losses, round_count
 from node.cli.common import print_table
 from node.cli.metrics import local_metric_rows, number
 
@@ -25,6 +25,9 @@ class RoundLines:
         """A line, if one is due."""
         rounds, losses = boosting["rounds"], pooled_losses(boosting)
         if job["state"] != "training" or not rounds or not losses or rounds < self._next:
+            return []
+        if rounds == boosting["rounds_max"]:
+            # Its own loss comes with the result. Until then, the latest is that of the round before.
             return []
         step = LINE_ROUNDS_MIN * math.ceil(boosting["rounds_max"] / (LINE_ROUNDS_MIN * LINES_MAX))
         self._next = (rounds // step + 1) * step
@@ -50,7 +53,9 @@ def progress_cells(job: Job, boosting: Boosting) -> dict[str, str]:
         "boosting round": round_count(job, " of "),
         "stage": boosting["stage"] or "",
         "best round": "" if boosting["best_round"] is None else str(boosting["best_round"]),
-        f"{rows} loss": format_loss(boosting["training_loss"] if rows == "training" else boosting["validation_loss"]),
+        "weighted " * boosting["is_weighted"] + f"{rows} loss": format_loss(
+            boosting["training_loss"] if rows == "training" else boosting["validation_loss"]
+        ),
     }
 
 
@@ -61,9 +66,10 @@ def outcome_lines(job: Job, boosting: Boosting) -> list[str]:
         after = "" if boosting["rounds"] is None else f" after round {round_count(job, ' of ')}"
         how, _, why = reason.partition(": ")
         lines.append(f"{how[:1].upper()}{how[1:]}{after}{why and f': {why}'}.")
-    if boosting["best_round"] is not None:
-        losses = pooled_losses(boosting)
-        lines.append(f"The model keeps {counted(boosting['best_round'], 'boosting round')}{losses and f': {losses}'}.")
+    if (kept := boosting["best_round"]) is not None:
+        losses, inherited = pooled_losses(boosting), boosting["inherited"] or 0
+        rounds = counted(inherited + kept, "boosting round") + f", {kept} of them from this job" * bool(inherited)
+        lines.append(f"The model keeps {rounds}{losses and f': {losses}'}.")
     return lines
 
 
@@ -73,7 +79,8 @@ def print_losses(job: Job, boosting: Boosting) -> None:
     losses = {"training": boosting["training_loss"], "validation": boosting["validation_loss"]}
     if rows := [(name, format_loss(loss)) for name, loss in losses.items() if loss is not None]:
         title = "final model" if is_done else f"boosting round {boosting['rounds']}"
-        print_table(title, ["all members' rows", f"{LOSS_NAMES[boosting['loss']]} (lower is better)"], rows)
+        name = loss_name(boosting["loss"], is_weighted=boosting["is_weighted"])
+        print_table(title, ["all members' rows", f"{name} (lower is better)"], rows)
     here = next((entry["here"] for entry in job["figures"]), None) if is_done else boosting["here"]
     if here is not None:
         model = "final" if is_done else f"round {here['round']}"

@@ -94,12 +94,14 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
     trial, spec = tried.trial, JobSpec.parse(tried.terms.recipe)
     rounds = f"{boosted.rounds} of {rounds_max}" + ", stopped early" * (boosted.rounds < rounds_max)
     features = [f"{name} {share:.0%}" for name, share in boosted.importances.items() if share][:FEATURES_SHOWN]
+    penalties = [name for name in ("gamma", "reg_alpha") if getattr(spec.trees, name)]
+    no_split = f"none: no tree has a split; try a lower {' or '.join([*penalties, 'min_child_weight'])}"
     results = [
         *_metric_rows(trial.held_out, trial.auc_error),
         *_majority_rows(trial.class_rows),
         ("trained on", f"{counted(trial.trained_on, 'row')}, in {trial.round_s * boosted.rounds:.1f} s"),
         ("boosting rounds", f"{rounds}; the model keeps {boosted.kept_rounds}"),
-        ("top features by gain", ", ".join(features) or "none: no tree has a split; try a lower min_child_weight"),
+        ("top features by gain", ", ".join(features) or no_split),
     ]
     print_table(f"local-only run of {file} on {data}", ["", ""], results)
     if not trial.held_out.has_enough_rows:
@@ -107,7 +109,7 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
     masking = {
         True: "masked",
         "auto": f"masked if the job has {SECURE_MINIMUM} or more participants",
-        False: f"not masked, which needs {SECURE_MINIMUM} participants",
+        False: f"not masked, because the file has secure = false or fewer than {SECURE_MINIMUM} participants",
     }[tried.secure]
     histograms = f"histograms for each sum: up to {_values(trial)}, {masking}"
     print_table(

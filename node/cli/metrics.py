@@ -124,13 +124,17 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
     local = [
         {} if entry is None or entry["here"] is None else dict(local_metric_rows(entry["here"])) for entry in results
     ]
+    # Trees publish no scores.
+    scores = [
+        ("metric", *("" if job.get("boosting") else metric_name(job) for job in jobs)),
+        ("overall", *(number(None if entry is None else entry["together"]) for entry in results)),
+    ]
     lines = [
         ("id", *(job["id"][:16] for job in jobs)),
         ("state", *(job["state"] for job in jobs)),
         ("training rounds", *(round_count(job, " of ") for job in jobs)),
         ("final model from round", *map(_result_round, jobs)),
-        ("metric", *(metric_name(job) for job in jobs)),
-        ("overall", *(number(None if entry is None else entry["together"]) for entry in results)),
+        *(scores if any(not job.get("boosting") for job in jobs) else ()),
         *((org, *(number(None if entry is None else entry["members"].get(org)) for entry in results)) for org in orgs),
     ]
     if any(losses := [pooled_losses(job["boosting"]) if job.get("boosting") else "" for job in jobs]):
@@ -142,10 +146,11 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
 def _result_round(job: Mapping[str, Any]) -> str:
     """The round of the job's result, which for trees is a boosting round. Empty if this member doesn't know it."""
     if job["model_round"] is None or (boosting := job.get("boosting")) is None:
-        kept = job["model_round"]
-    else:
-        kept = boosting["rounds"] if boosting["best_round"] is None else boosting["best_round"]
-    return "" if kept is None else str(kept)
+        return "" if job["model_round"] is None else str(job["model_round"])
+    kept = boosting["rounds"] if boosting["best_round"] is None else boosting["best_round"]
+    if kept is None:
+        return ""
+    return f"{kept} ({kept + boosting['inherited']} with earlier jobs)" if boosting["inherited"] else str(kept)
 
 
 def number(value: float | None) -> str:

@@ -13,6 +13,7 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.common.units import counted
+from node.app.jobs.progress import loss_name
 from node.cli.common import (
     Json,
     call_member,
@@ -31,6 +32,7 @@ from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_privacy
+from node.learning.trees.objectives import child_weight_of
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
 
@@ -198,21 +200,28 @@ def show(
             (org, f"{part['rows']:,}", number(record["members"].get(org)), part["data"])
             for org, part in record["contributors"].items()
         ]
-        print_table("contributors", ["member", "training rows", "held-out metric", "data hash"], contributors)
+        if info.trees is None:
+            print_table("contributors", ["member", "training rows", "held-out metric", "data hash"], contributors)
+        else:
+            print_table(
+                "contributors", ["member", "training rows", "data hash"], [(*row[:2], row[3]) for row in contributors]
+            )
 
 
 def _size_rows(info: Model) -> list[tuple[str, str]]:
     if (trees := info.trees) is None:
         return [("parameters", str(info.parameters))]
-    recipe = JobSpec.from_json(info.preparation["recipe"]).recipe
+    spec = JobSpec.from_json(info.preparation["recipe"])
+    recipe = spec.recipe
     settings = recipe.model.model_dump(exclude={"kind", "version"}, exclude_none=True)
+    settings["min_child_weight"] = child_weight_of(recipe)
     rows = [
         ("label", f"{recipe.label_name} ({trees.objective})"),
         ("trees", f"{trees.trees:,} from {counted(trees.rounds, 'boosting round')}, with {trees.nodes:,} nodes"),
         ("depth", str(trees.depth)),
     ]
     if trees.best_round is not None:
-        loss = "log loss" if recipe.is_classification else "RMSE"
+        loss = loss_name(spec.tree_loss, is_weighted=spec.is_tree_loss_weighted)
         rows.append(("best round", f"{trees.best_round}, with a validation {loss} of {number(trees.validation_loss)}"))
     shown = (f"{name}={jsonlib.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value != {})
     return [*rows, ("settings", ", ".join(shown))]

@@ -50,11 +50,15 @@ class Boosting(TypedDict):
     """The job ends after this many consecutive rounds without a lower validation loss."""
     loss: str
     """rmse or log_loss."""
+    is_weighted: bool
+    """Whether sample weights or class weights enter the pooled losses."""
     stage: str | None
     rounds: int | None
     """The number of finished rounds."""
     best_round: int | None
     """The round with the lowest validation loss. Once the job is done, the last round that its model keeps."""
+    inherited: int | None
+    """Once the job is done, the rounds that its model has from earlier jobs."""
     stopped_early: bool
     training_loss: float | None
     """On all members' rows: that of the result, or else the latest."""

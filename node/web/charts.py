@@ -85,7 +85,9 @@ def title_of(name: str, translate: Translations) -> str:
 def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translations) -> Chart | None:
     """The metric that selects the best round: the published values, and this member's exact ones."""
     if boosting := job.get("boosting"):
-        return _pooled_chart(boosting["loss"], metrics, translate)
+        return _pooled_chart(
+            loss_title(boosting["loss"], translate, is_weighted=boosting["is_weighted"]), metrics, translate
+        )
     name = JobSpec.from_json(job["recipe"]).selection.name
     members = [
         Series(member, f"c{at % COLOURS}", "thin", metrics.published.get(member, {}))
@@ -103,22 +105,22 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
     return Chart(heading, caption, title, series, metrics.best_round) if series else None
 
 
-def _pooled_chart(loss: str, metrics: Metrics, translate: Translations) -> Chart | None:
+def _pooled_chart(title: str, metrics: Metrics, translate: Translations) -> Chart | None:
     training, validation = metrics.pooled.get("training", {}), metrics.pooled.get("validation", {})
     series = [
         Series(translate("Training loss"), "quiet", "dashed" if validation else "bold", training),
         Series(translate("Held-out loss"), "ink", "bold", validation, metrics.best_round),
     ]
-    title = loss_title(loss, translate)
     heading = translate("{measure}, all members", measure=title)
     caption = f"{translate('Lower is better.')} {translate('Known to all participants.')}"
     shown = [one for one in series if one.curve]
     return Chart(heading, caption, title, shown, metrics.best_round, is_boosting=True) if shown else None
 
 
-def loss_title(loss: str, translate: Translations) -> str:
+def loss_title(loss: str, translate: Translations, *, is_weighted: bool = False) -> str:
     """The title of a tree job's loss."""
-    return "RMSE" if loss == "rmse" else title_of(loss, translate)
+    title = "RMSE" if loss == "rmse" else title_of(loss, translate)
+    return translate("{measure} (weighted)", measure=title) if is_weighted else title
 
 
 def local_names(job: Job, metrics: Metrics) -> list[str]:

@@ -58,7 +58,9 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "job": job,
             "org": org,
             "ahead": ahead,
-            "loss_title": charts.loss_title(job["boosting"]["loss"], translate) if job["boosting"] else "",
+            "loss_title": charts.loss_title(spec.tree_loss, translate, is_weighted=spec.is_tree_loss_weighted)
+            if job["boosting"]
+            else "",
             "importances": await read_importances(job),
             "timing": timings[job["id"]],
             "approval": await _approval(member, folder, job, org) if is_operator else None,

@@ -45,7 +45,8 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
         (translate("Validation"), _validation(recipe, translate)),
     ]
     if recipe.held_out and recipe.is_trees:
-        rows.append((translate("Metric"), f"{loss_title(spec.tree_loss, translate)} · {translate('Lower is better.')}"))
+        loss = loss_title(spec.tree_loss, translate, is_weighted=spec.is_tree_loss_weighted)
+        rows.append((translate("Metric"), f"{loss} · {translate('Lower is better.')}"))
     elif recipe.held_out:
         direction = translate("Higher is better.") if spec.selection.maximize else translate("Lower is better.")
         rows.append((translate("Metric"), f"{title_of(spec.selection.name, translate)} · {direction}"))

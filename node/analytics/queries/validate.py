@@ -18,7 +18,8 @@ VALUE_MAX: Final = 1e15
 _MORE_ROWS: Final = "Train a job on more rows. Each member can also score its own with `lepton model evaluate`."
 _DOMINATED: Final = (
     "One or two held-out rows have most of the model's error, which would reveal their labels. "
-    'Correct the outliers, or train with transform = "signed_log" on the label.'
+    "Correct the outliers, or train on the logarithm of the label. "
+    'Except for trees, transform = "signed_log" does that.'
 )
 
 

@@ -73,6 +73,8 @@ def recipe_with_rounds(recipe: Mapping[str, Any], rounds: int, patience: int | N
     for name in recipe["model"]:
         if name not in Trees.model_fields:
             raise ValueError(_explain_unknown(name))
+    if not isinstance(recipe["model"].get("class_weights", {}), Mapping):
+        raise ValueError("`class_weights` must give each class's weight, such as class_weights = { rare = 5 }")
     for name, value in (("rounds", rounds), ("patience", patience)):
         if (value or 0) > ESTIMATORS_MAX:
             raise ValueError(f"`{name}` must be at most {ESTIMATORS_MAX} for trees, not {value}")

@@ -7,7 +7,7 @@ from node.app.common.units import counted
 from node.ml.metrics import format_metric
 from node.operator import shapes
 
-LOSS_NAMES: Final = {"log_loss": "log loss", "rmse": "RMSE"}
+_LOSS_NAMES: Final = {"log_loss": "log loss", "rmse": "RMSE"}
 
 
 def rounds_of(job: Mapping[str, Any]) -> tuple[int | None, int]:
@@ -29,7 +29,12 @@ def pooled_losses(boosting: shapes.Boosting) -> str:
     """Such as `log loss 0.3010 (training), 0.3220 (validation)`; empty before the first."""
     losses = {"training": boosting["training_loss"], "validation": boosting["validation_loss"]}
     parts = [f"{format_loss(loss)} ({rows})" for rows, loss in losses.items() if loss is not None]
-    return f"{LOSS_NAMES[boosting['loss']]} {', '.join(parts)}" if parts else ""
+    return f"{loss_name(boosting['loss'], is_weighted=boosting['is_weighted'])} {', '.join(parts)}" if parts else ""
+
+
+def loss_name(loss: str, *, is_weighted: bool) -> str:
+    """Such as `weighted log loss`. Unlike a member's own metrics, pooled losses count sample and class weights."""
+    return "weighted " * is_weighted + _LOSS_NAMES[loss]
 
 
 def format_loss(loss: float | None) -> str:
@@ -41,9 +46,12 @@ def format_loss(loss: float | None) -> str:
 
 def early_stop(boosting: shapes.Boosting) -> str:
     """Why a tree job that is done has fewer rounds than its limit; empty if it didn't stop early."""
-    if not boosting["stopped_early"] or boosting["patience"] is None:
+    if not boosting["stopped_early"]:
         return ""
-    return f"stopped early: no lower validation loss for {counted(boosting['patience'], 'boosting round')}"
+    patience = boosting["patience"]
+    if patience is None or (boosting["rounds"] or 0) - (boosting["best_round"] or 0) < patience:
+        return "stopped early: the model has reached its size limit"
+    return f"stopped early: no lower validation loss for {counted(patience, 'boosting round')}"
 
 
 def reason_of(job: Mapping[str, Any]) -> str:

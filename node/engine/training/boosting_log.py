@@ -43,13 +43,15 @@ class BoostingProgress:
     training_loss: tuple[float, ...]
     """The pooled loss after 0, 1, 2, ... boosting rounds."""
     validation_loss: tuple[float, ...]
+    inherited: int | None = None
+    """The rounds that the final model has from earlier jobs."""
 
     @staticmethod
     def of(forest: Forest) -> "BoostingProgress":
         """The final progress of the job that made this model."""
         kept = forest.rounds - forest.inherited
         rounds = max(kept, len(forest.training_loss) - 1)
-        return BoostingProgress(DONE, rounds, kept, forest.training_loss, forest.validation_loss)
+        return BoostingProgress(DONE, rounds, kept, forest.training_loss, forest.validation_loss, forest.inherited)
 
 
 _PROGRESS: Final = TypeAdapter(BoostingProgress)

@@ -131,6 +131,13 @@ class JobSpec:
         label = self._fields.get("label")
         return "rmse" if isinstance(label, dict) and label.get("kind") == "numeric" else "log_loss"
 
+    @property
+    def is_tree_loss_weighted(self) -> bool:
+        """Whether sample weights or class weights enter a tree job's pooled losses."""
+        trees = self.trees
+        class_weights = set() if trees is None else {trees.scale_pos_weight, *trees.class_weights.values()}
+        return self.weight_column is not None or bool(class_weights - {1})
+
     @cached_property
     def privacy(self) -> Privacy | None:
         """The privacy settings, under any algorithm. None if they are absent or invalid; see `claims_privacy`."""

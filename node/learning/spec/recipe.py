@@ -365,7 +365,8 @@ class Recipe(StrictModel):
             advice = "; for a 0/1 label, use scale_pos_weight" * isinstance(self.label, str)
             raise ValueError(f"model: class_weights lists {unknown[0]}, which is not a class of the label{advice}")
         if not isinstance(self.label, str) and self.model.scale_pos_weight != 1:
-            raise ValueError("model: scale_pos_weight requires a 0/1 label; for classes, use class_weights")
+            advice = "for classes, use class_weights" if self.classes else "to weight rows, set `weight` in [recipe]"
+            raise ValueError(f"model: scale_pos_weight requires a 0/1 label; {advice}")
         return self
 
     @model_validator(mode="after")

@@ -11,8 +11,8 @@ from node.cli.main import lepton
 from tests.unit.cli.test_job import JOB, FakeMember
 
 UNKNOWN = {
-    **dict.fromkeys(("stage", "rounds", "best_round", "training_loss", "validation_loss", "here")),
-    **{"rounds_max": 400, "patience": 40, "loss": "log_loss", "stopped_early": False},
+    **dict.fromkeys(("stage", "rounds", "best_round", "inherited", "training_loss", "validation_loss", "here")),
+    **{"rounds_max": 400, "patience": 40, "loss": "log_loss", "is_weighted": False, "stopped_early": False},
 }
 RUNNING = JOB | {
     **{name: [] for name in ("figures", "unused_rounds", "false_sums", "failing", "missing")},
@@ -59,6 +59,16 @@ def test_watch_prints_a_bounded_number_of_lines_and_an_early_stop_as_success(wat
         "The model keeps 138 boosting rounds: log loss 0.2500 (training), 0.3125 (validation).",
     ]
     assert result.stderr.splitlines() == ["training; boosting", "done"]
+
+
+def test_watch_names_weighted_losses_inherited_rounds_and_the_size_limit(watch):
+    boosting = DONE["boosting"] | {"is_weighted": True, "inherited": 60, "rounds": 9, "best_round": 7}
+
+    assert watch([DONE | {"boosting": boosting}]).stdout.splitlines()[-3:-1] == [
+        "Stopped early after round 9 of 400: the model has reached its size limit.",
+        "The model keeps 67 boosting rounds, 7 of them from this job: "
+        "weighted log loss 0.2500 (training), 0.3125 (validation).",
+    ]
 
 
 def test_watch_reports_an_offline_member_once(watch):

@@ -82,3 +82,18 @@ def test_check_trains_trees_and_counts_boosting_rounds(run, tmp_path):
     assert next(iter(boosting["importances"])) == "age"
     assert report["held_out"]["auc"] > 0.85
     assert report["trained_on"] < 0.85 * 900, "a fifth of the other rows is for early stopping"
+
+
+@pytest.mark.slow
+def test_check_names_the_settings_that_prevent_splits_and_masks(run, tmp_path):
+    write_rows(tmp_path, 400)
+    run("job new rows.csv --label ill --model trees")
+    job = tmp_path / "job.toml"
+    job.write_text(
+        job.read_text().replace("max_depth =", "gamma = 1e6\nmax_depth =") + "[aggregation]\nsecure = false\n"
+    )
+
+    text = run("job check job.toml --data rows.csv --rounds 1").output
+
+    assert "try a lower gamma" in text
+    assert "because the file has secure = false" in text

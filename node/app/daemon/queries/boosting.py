@@ -17,9 +17,11 @@ def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
         "rounds_max": spec.trees.n_estimators,
         "patience": spec.trees.early_stopping_rounds,
         "loss": spec.tree_loss,
+        "is_weighted": spec.is_tree_loss_weighted,
         "stage": None,
         "rounds": None,
         "best_round": None,
+        "inherited": None,
         "stopped_early": False,
         "training_loss": None,
         "validation_loss": None,
@@ -32,6 +34,7 @@ def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
     if evaluations:
         boosting["here"] = {"round": max(evaluations), **own_metrics(evaluations[max(evaluations)])}
     boosting["stage"], boosting["rounds"], boosting["best_round"] = progress.stage, progress.rounds, progress.best_round
+    boosting["inherited"] = progress.inherited
     boosting["stopped_early"] = is_done and not job.reason and progress.rounds < spec.trees.n_estimators
     boosting["training_loss"] = _after(shown, progress.training_loss)
     boosting["validation_loss"] = _after(shown, progress.validation_loss)

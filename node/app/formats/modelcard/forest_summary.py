@@ -88,12 +88,14 @@ def read_forest_summary(document: bytes, columns: Collection[str]) -> ForestSumm
     return summary
 
 
-def forest_section(summary: ForestSummary | None) -> Html:
+def forest_section(summary: ForestSummary | None, *, is_weighted: bool) -> Html:
     """The model's size, learning curve and importances, if the card's author had the file."""
     if summary is None:
         text = "The card's author did not have the model file, so this card shows no losses or feature importances."
         return section("Trees", "model", tag("p", text))
     title = "RMSE" if summary.is_regression else "Log loss"
+    if is_weighted:
+        title = "Weighted RMSE" if summary.is_regression else "Weighted log loss"
     curves = {"training": summary.training_loss, "validation": summary.validation_loss}
     earlier = f", after {summary.inherited:,} of earlier jobs" if summary.inherited else ""
     rows = [

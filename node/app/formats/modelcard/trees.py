@@ -10,6 +10,7 @@ from node.app.formats.modelcard.forest_summary import ForestSummary, forest_sect
 from node.app.formats.modelcard.markup import Html, digest, facts, join, listed, moment, note, quoted, section, tag
 from node.app.formats.modelcard.own_results import OwnResults, own_section
 from node.base.types import CertifiedHeader
+from node.learning.spec.job import JobSpec
 from node.learning.spec.trees import Trees
 from node.ledger.audit.job_record import JobRecord
 
@@ -46,7 +47,7 @@ def render(
     sections = (
         _summary(network, record),
         _model(record, recipe),
-        forest_section(summary),
+        forest_section(summary, is_weighted=JobSpec.lenient(record.proposed.terms.recipe).is_tree_loss_weighted),
         members.data_section(record),
         _protections(record, recipe),
         _terms(record, recipe),

@@ -90,6 +90,8 @@ WIDE = [{"kind": "numeric", "name": f"x{number}"} for number in range(500)]
         (job(recipe={"metric": {"name": "loss", "direction": "maximize"}}), "would select the worst model"),
         (job({"class_weights": {"1": 5}}), "for a 0/1 label, use scale_pos_weight"),
         (job({"class_weights": {"d": 5}}, {"label": CLASSES}), "lists d, which is not a class"),
+        (job({"scale_pos_weight": 5}, {"label": AGE | {"name": "cost"}}), "to weight rows, set `weight`"),
+        (job({"class_weights": "balanced"}, {"label": CLASSES}), "such as class_weights = { rare = 5 }"),
         (job({"scale_pos_weight": 5}, {"label": CLASSES}), "for classes, use class_weights"),
         (job({"eta": 0.3}), "no `eta`; use `learning_rate`"),
         (job({"lambda": 2}), "no `lambda`; use `reg_lambda`"),

@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 
 import numpy as np
+import pytest
 
 from node.learning.data.table import read_rows
 from node.learning.spec.forest import Feature, feature_names
@@ -13,6 +14,7 @@ from node.learning.spec.statistics import Scaling
 from node.learning.trees.features import features_of
 from node.learning.trees.matrix import matrix_of
 from node.learning.trees.table import table_of
+from node.ml.ports import LearnerError
 
 COLUMNS = [
     {"kind": "numeric", "name": "x", "missing": ["?"]},
@@ -66,3 +68,12 @@ def test_a_date_part_never_takes_a_columns_name():
     features = [Feature("day", "month"), Feature("day", "hour"), Feature("day_month"), Feature("day_month_")]
 
     assert feature_names(features) == ("day_month__", "day_hour", "day_month", "day_month_")
+
+
+@pytest.mark.parametrize(("weight", "message"), [("", "is missing"), ("1e21", "to 1e.20"), ("1e-31", "from 1e-30")])
+def test_weights_that_sums_cannot_hold_are_rejected(tmp_path, weight, message):
+    (tmp_path / "rows.csv").write_text(f"x,w,y\n1,1,0\n2,{weight},1\n")
+    recipe = RECIPE.model_copy(update={"columns": RECIPE.columns[:1], "weight": "w"})
+
+    with pytest.raises(LearnerError, match=f"Column w, row 2: .*{message}"):
+        read_rows(recipe, tmp_path / "rows.csv", labelled=True)
