@@ -31,7 +31,7 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
-    return SimpleNamespace(id=JOB, terms=terms, approvals=(), privacy_cost=None, current=None, study=None)
+    return SimpleNamespace(id=JOB, terms=terms, approvals=(), privacy_cost=None, current=None, study=None, exact=False)
 
 
 class Desk:
