@@ -31,7 +31,8 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
-    return SimpleNamespace(id=JOB, terms=terms, approvals=(), privacy_cost=None, current=None, study=None, exact=False)
+    unset = dict.fromkeys(("privacy_cost", "current", "study", "stops_after"))
+    return SimpleNamespace(id=JOB, terms=terms, approvals=(), active=True, exact=False, **unset)
 
 
 class Desk:
