@@ -32,7 +32,7 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
     unset = dict.fromkeys(("privacy_cost", "current", "study", "stops_after"))
-    return SimpleNamespace(id=JOB, terms=terms, approvals=(), active=True, exact=False, **unset)
+    return SimpleNamespace(id=JOB, terms=terms, approvals=(), left_out=(), active=True, exact=False, **unset)
 
 
 class Desk:
