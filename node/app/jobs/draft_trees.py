@@ -49,7 +49,10 @@ def _as_written(column: Input) -> Input:
         return replace(column, transform="")
     (sentinel,) = column.missing
     advice = f"{sentinel} is a repeated outlier; if it means missing, add: missing = [{sentinel}]"
-    remarks = tuple(advice if remark.startswith(f"{sentinel} ") else remark for remark in column.remarks)
+    remarks = tuple(
+        advice if remark.startswith(f"{sentinel} ") else remark.replace("range in your data", "range of other values")
+        for remark in column.remarks
+    )
     return replace(column, transform="", missing=(), remarks=remarks)
 
 

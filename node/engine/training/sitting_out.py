@@ -28,7 +28,7 @@ _CAUSES: Final = {
     LOST_RULE: "it lost its files of this job, as after a restore from a backup",
     EGRESS_RULE: "its egress policy no longer allows the job",
     PERMISSION_RULE: "it may no longer use its data",
-    SUM_RULE: "no tree can be grown from the sum: the rows are too few, or a member sent false histograms",
+    SUM_RULE: "no tree can be grown from the sum, as with one class, too few rows, tiny weights or false histograms",
     CORRUPT_RULE: "another member sent it data that does not match the ledger",
 }
 

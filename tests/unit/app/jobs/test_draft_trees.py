@@ -47,7 +47,7 @@ def test_a_tree_draft_keeps_values_as_they_are_and_drops_ids(tmp_path):
     assert (default[0].transform, default[1].missing) == ("signed_log", (9999,))
     assert (income.transform, level.missing, seen.parts, ward.open) == ("none", (), ("month", "weekday"), True)
     assert (recipe.held_out, recipe.model.early_stopping_rounds) == (True, 40)
-    assert "add: missing = [9999]" in text
+    assert "add: missing = [9999]\n# range of other values: 150 to 269" in text
     assert "[aggregation]" not in text
 
 
