@@ -71,7 +71,9 @@ async def test_items_survive_a_killed_worker_and_a_killed_process(cluster, tls):
     def ended(result):
         found[result.index] = result
         if len(found) == 10:
-            workers[0].send_signal(signal.SIGKILL)
+            # The other worker may not have finished an item yet.
+            busy = next(one.value[1] for one in found.values() if one.value)
+            next(worker for worker in workers if worker.pid == busy).send_signal(signal.SIGKILL)
         if len(found) == 20:
             os.kill(engine.pid, signal.SIGKILL)
 
