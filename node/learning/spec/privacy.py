@@ -4,7 +4,7 @@ from decimal import Context, Decimal
 
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe import GROUP_IDS, Recipe
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:
@@ -24,16 +24,30 @@ def describe_privacy(recipe: Recipe) -> str | None:
     """State the job's guarantee for reports on the job or its model, or return None if it is not private."""
     if recipe.privacy is None:
         return None
-    guarantee = f"ε = {recipe.privacy.epsilon:g}, δ = {recipe.privacy.delta:g} per row"
+    guarantee = f"ε = {recipe.privacy.epsilon:g}, δ = {recipe.privacy.delta:g} per {describe_unit(recipe.privacy.unit)}"
     return guarantee + ("; ε excludes the starting model" if recipe.is_private_with_start else "")
 
 
-def delta_warnings(recipe: bytes, rows: int) -> tuple[str, ...]:
-    """Warn if the encoded recipe's δ is too large for this many rows."""
+def describe_unit(unit: str | None) -> str:
+    """Name what the guarantee protects, to follow the word "per"."""
+    if unit is None:
+        return "row"
+    return f"group (as the program's {GROUP_IDS} defines it)" if unit == GROUP_IDS else f"person ({unit})"
+
+
+def counted_noun(unit: str | None) -> str:
+    """The plural for what a job's published count counts."""
+    return "rows" if unit is None else "groups" if unit == GROUP_IDS else "persons"
+
+
+def delta_warnings(recipe: bytes, count: int) -> tuple[str, ...]:
+    """Warn if the encoded recipe's δ is too large for this many rows or, with a `unit`, persons."""
     privacy = JobSpec.lenient(recipe).privacy
-    if privacy is None or not rows or privacy.delta < 1 / rows:
+    if privacy is None or not count or privacy.delta < 1 / count:
         return ()
+    noun = counted_noun(privacy.unit)
+    whole = "whole rows" if privacy.unit is None else f"all the rows of some {noun}"
     return (
-        f"delta = {privacy.delta:g} is too large for {rows:,} rows: such a guarantee permits revealing whole rows. "
-        f"Use a job whose [privacy] delta is well below 1 / rows ({1 / rows:.2g}).",
+        f"delta = {privacy.delta:g} is too large for {count:,} {noun}: such a guarantee permits revealing {whole}. "
+        f"Use a job whose [privacy] delta is well below 1 / {noun} ({1 / count:.2g}).",
     )

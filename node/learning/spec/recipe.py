@@ -58,6 +58,8 @@ SCRIPT_NOT_PRIVATE: Final = (
     "a training script cannot be differentially private, because Lepton must run the training loop to clip each "
     "example's gradient; remove [privacy], or write a program with build_model and load_data"
 )
+GROUP_IDS: Final = "group_ids"
+"""The `unit` of privacy that means the program's function of this name. It never names a column."""
 SURVIVAL_NOT_PRIVATE: Final = (
     "a survival job cannot be differentially private, because the Cox loss compares rows with each other, so clipping "
     "per-row gradients does not bound one row's influence"
@@ -216,10 +218,11 @@ _NO_TRAINING: Final = Training.model_validate(UNUSED_TRAINING)
 
 
 class PrivacySettings(StrictModel):
-    """The differential privacy guarantee for each row, over the whole job."""
+    """The differential privacy guarantee for each row or person, over the whole job."""
 
+    added = ("unit",)
     epsilon: float = Field(gt=0, le=1000)
-    """The ε of differential privacy for each row, over all rounds of the job.
+    """The ε of differential privacy for each row or person, over all rounds of the job.
 
     Needs a `range` for every numeric column, and excludes `patience`, `held_out.latest`, open columns and a survival
     label.
@@ -227,7 +230,13 @@ class PrivacySettings(StrictModel):
     delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
     """The δ of that guarantee."""
     max_grad_norm: float = Field(default=1.0, ge=1e-6, le=1e6)
-    """Each example's gradient is clipped to this L2 norm."""
+    """Each example's gradient, or with `unit` each person's mean gradient, is clipped to this L2 norm."""
+    unit: Text | None = None
+    """The column that identifies a person, such as `patient_id`. ε then covers all of a person's rows at a member.
+
+    A program with `load_data` sets `"group_ids"`, and defines that function. By default, ε covers one row. Needs
+    protocol version 3.
+    """
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -445,6 +454,39 @@ class Recipe(StrictModel):
                 "set held_out to true, false or a column name"
             )
         return self
+
+    @model_validator(mode="after")
+    def _check_unit(self) -> Self:
+        if (unit := self.privacy_unit) is None:
+            return self
+        if self.uses_load_data and unit != GROUP_IDS:
+            raise ValueError(
+                f"privacy: unit cannot name the column {unit}, because the program's load_data decides what an example "
+                f'is; declare `columns` instead, or define group_ids(data, config) and set unit = "{GROUP_IDS}"'
+            )
+        if not self.uses_load_data and unit == GROUP_IDS:
+            raise ValueError(
+                f'privacy: unit = "{GROUP_IDS}" means the function of a program with load_data; name the id column '
+                f"instead, and rename it if it is called {GROUP_IDS}"
+            )
+        if self.unit_column is not None and unit in (self.label_name, self.weight, *(c.name for c in self.columns)):
+            raise ValueError(f"privacy: the unit {unit} cannot also be an input, the label or the weight")
+        if isinstance(self.held_out, str) and self.held_out != self.unit_column:
+            raise ValueError(
+                f"held_out: a split by {self.held_out} could divide a person's rows; set held_out = true, which splits "
+                f"by the privacy unit {unit}"
+            )
+        return self
+
+    @property
+    def privacy_unit(self) -> str | None:
+        """What identifies a person: a column, or `GROUP_IDS`. None if the job is not private, or protects rows."""
+        return None if self.privacy is None else self.privacy.unit
+
+    @property
+    def unit_column(self) -> str | None:
+        """The `privacy_unit`, if it is a column."""
+        return None if self.privacy_unit == GROUP_IDS else self.privacy_unit
 
     @property
     def inapplicable(self) -> tuple[str, ...]:

@@ -121,6 +121,7 @@ CHANGES = {
     "privacy.delta": 0.5,
     "privacy.max_grad_norm": 100,
     "privacy.rounds": 2,
+    "privacy.unit": "patient",
 }
 """Another value for each field of a recipe."""
 PREPROCESSING_CHANGES = {
