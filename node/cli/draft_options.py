@@ -11,9 +11,26 @@ from node.cli.common import CommandError
 # A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
 READ_AS_HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE. May be repeated."
 )
 ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
+Missing = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--missing",
+        metavar="COLUMN=CODE",
+        help="A code that means missing in your data, such as age=999. May be repeated.",
+    ),
+]
+Real = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--real",
+        metavar="COLUMN=VALUE",
+        help="A real value that only looks like a missing-value code. May be repeated.",
+    ),
+]
 ExtraFiles = Annotated[
     list[Path] | None,
     typer.Option(

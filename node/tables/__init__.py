@@ -10,9 +10,10 @@ from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
 from node.tables.matching import category_patterns, fold, literal, padded, with_categories
+from node.tables.missing_codes import SuspectedCode, describe_codes, find_missing_codes
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.raw import Batch, BrokenRow
-from node.tables.read_as import parse_read_as
+from node.tables.read_as import ReadAs, code_hints, parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, plain, to_canonical_type, typed, with_types
@@ -31,17 +32,22 @@ __all__ = [
     "Fit",
     "Fitting",
     "Misfit",
+    "ReadAs",
     "Rows",
+    "SuspectedCode",
     "TableError",
     "TableSource",
     "as_python",
     "as_text",
     "category_patterns",
     "cause_of",
+    "code_hints",
     "column_names",
+    "describe_codes",
     "describe_ranges",
     "draft_columns",
     "file_source",
+    "find_missing_codes",
     "fold",
     "is_na",
     "literal",

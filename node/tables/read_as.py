@@ -1,14 +1,18 @@
 """Parses `--read-as`, which resolves ambiguities in a file's format."""
 
 import codecs
+import math
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from node.tables.errors import TableError
+from node.tables.matching import match_names
 
 HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers). May be repeated."
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE. May be repeated."
 )
 
 
@@ -27,6 +31,16 @@ class ReadAs:
     """The sheet of a workbook; if None, the first visible one with a table."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
+    missing: tuple[tuple[str, str], ...] = ()
+    """(column, code) for each code that means missing."""
+    real: tuple[tuple[str, float], ...] = ()
+    """(column, value) for each value that the user confirmed is not a missing-value code."""
+    excel_dates: tuple[str, ...] = ()
+    """The columns of Excel serial numbers."""
+
+    def real_in(self, column: str) -> frozenset[float]:
+        """The confirmed values of a column, however its name is spelled."""
+        return frozenset(value for name, value in self.real if match_names([name], [column]))
 
 
 AUTO_DETECT = ReadAs()
@@ -50,9 +64,37 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, units=(*read_as.units, value.strip()))
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
+            case "excel-date", _ if value:
+                read_as = replace(read_as, excel_dates=(*read_as.excel_dates, value))
+            case "missing", _:
+                read_as = replace(read_as, missing=(*read_as.missing, _column_and_value(name, value)))
+            case "real", _:
+                column, text = _column_and_value(name, value)
+                if (number := parse_number(text)) is None:
+                    raise TableError(f"invalid --real value {value!r}: {text!r} is not a number")
+                read_as = replace(read_as, real=(*read_as.real, (column, number)))
             case _:
                 raise TableError(f"invalid --read-as value {option!r}. {HELP}")
     return read_as
+
+
+def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[str, ...]:
+    """The `--read-as` values for `--missing COLUMN=CODE` and `--real COLUMN=VALUE`."""
+    return (*(f"missing={pair}" for pair in missing), *(f"real={pair}" for pair in real))
+
+
+def parse_number(text: str) -> float | None:
+    """The value of a finite number with a decimal point; None for other text."""
+    is_number = re.fullmatch(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?", text)
+    return float(text) + 0.0 if is_number and math.isfinite(float(text)) else None
+
+
+def _column_and_value(option: str, pair: str) -> tuple[str, str]:
+    # The column's name may contain "=".
+    column, _, value = pair.rpartition("=")
+    if not column.strip() or not value.strip():
+        raise TableError(f"invalid --{option} value {pair!r}: write the column and the value, such as age=999")
+    return column, value.strip()
 
 
 def _is_encoding(name: str) -> bool:

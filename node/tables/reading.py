@@ -9,12 +9,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from types import MappingProxyType
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
+from node.tables.column_hints import ColumnHints, resolve_hints
+from node.tables.declared_codes import without_codes
 from node.tables.delimited import read_delimited
 from node.tables.errors import TableError
+from node.tables.excel_dates import date_type, from_serials
 from node.tables.jsonlines import read_json_lines
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
@@ -65,33 +69,39 @@ def open_rows(
     renames = match_names(columns, table.names)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
-    scan = _scan(table)
+    hints = resolve_hints(source.name, table.names, read_as)
+    scan = _scan(table, hints)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
     selected = [name for name in selected if name not in table.unnamed or notations[name].type != "null"]
     ambiguities = [f"column {name}, {notations[name].ambiguity}" for name in selected if notations[name].ambiguity]
     if ambiguities:
         raise TableError(f"{source.name}, {ambiguities[0]}")
+    dates = {}
+    for name in (name for name in selected if name in hints.excel_dates):
+        serials = _batches(table, notations, {name: name}, scan, {})
+        dates[name] = date_type(f"{source.name}, column {name}", ((batch.cells[0], batch.rows) for batch in serials))
     notes = [
         *table.notes,
         *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),
         *_notes(notations, selected, read_as),
+        *hints.notes(selected),
         # Callers that pass `columns` know the types and report each invalid cell.
         *(
             f"column {name} is read as text: {why}"
             for name in selected
-            if (why := notations[name].text_reason) and not columns
+            if (why := notations[name].text_reason) and not columns and name not in dates
         ),
         *scan.notes,
     ]
     names = {name: renames.get(name, name) for name in selected}
-    types = {names[name]: notations[name].type for name in selected}
+    types = {names[name]: dates.get(name, notations[name].type) for name in selected}
 
     def reread(wanted: Collection[str]) -> Iterator[Batch]:
         part = {old: new for old, new in names.items() if new in wanted}
-        return _batches(table.select(tuple(part)) if table.select else table, notations, part, scan)
+        return _batches(table.select(tuple(part)) if table.select else table, notations, part, scan, dates)
 
-    batches = _batches(table, notations, names, scan)
+    batches = _batches(table, notations, names, scan, dates)
     return Rows(
         tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread, bool(table.select)
     )
@@ -157,6 +167,7 @@ class _Scan:
     """The result of the first pass."""
 
     detector: FormatDetector
+    hints: ColumnHints
     rows: int = 0
     """The last row's number."""
     count: int = 0
@@ -165,6 +176,18 @@ class _Scan:
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
     empty: list[int] = field(default_factory=list)
+
+    def observe(self, batch: Batch) -> None:
+        """Update the format statistics. Declared codes don't count: -9 says nothing about a column of dates."""
+        if self.hints.missing:
+            names = batch.cells.schema.names
+            columns = [self.without_codes(*column) for column in zip(names, batch.cells.columns, strict=True)]
+            batch = replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=names))
+        self.detector.update(batch)
+
+    def without_codes(self, name: str, raw_cells: Any) -> Any:
+        """The cells without the declared codes that can be recognized before the column's format is known."""
+        return without_codes(raw_cells, self.hints.missing.get(name, ()), is_standard_form=False)
 
     @property
     def notes(self) -> list[str]:
@@ -177,21 +200,21 @@ class _Scan:
         return notes
 
 
-def _scan(table: RawTable) -> _Scan:
+def _scan(table: RawTable, hints: ColumnHints) -> _Scan:
     """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
-    scan = _Scan(FormatDetector(table.names))
+    scan = _Scan(FormatDetector(table.names), hints)
     tail: Batch | None = None
     broken: list[BrokenRow] = []
     for batch in table.batches():
         if tail is not None:
-            scan.detector.update(tail)
+            scan.observe(tail)
         broken += batch.broken
         non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
         rest = max(0, len(non_empty.rows) - LAST_ROWS)
-        scan.detector.update(slice_batch(non_empty, 0, rest))
+        scan.observe(slice_batch(non_empty, 0, rest))
         if rest or tail is None or len(non_empty.rows):
             tail = slice_batch(non_empty, rest)
     scan.last_row = scan.rows
@@ -200,15 +223,16 @@ def _scan(table: RawTable) -> _Scan:
             remarks = {row.row for row in broken if row.is_footnote}
             scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
-        scan.detector.update(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
+        scan.observe(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
     scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
     scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
     return scan
 
 
 def _batches(
-    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], scan: _Scan
+    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], scan: _Scan, dates: Mapping[str, str]
 ) -> Iterator[Batch]:
+    """`dates` has the type of each column of Excel serial numbers."""
     indices = [table.names.index(name) for name in names]
     batches = table.batches()
     # A table without rows still has its columns.
@@ -217,10 +241,12 @@ def _batches(
     for batch in chain([first], batches):
         non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         non_empty = slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
-        columns = [
-            to_standard_form(non_empty.cells.column(index), notations[name])
-            for index, name in zip(indices, names, strict=True)
-        ]
+        columns = []
+        for index, name in zip(indices, names, strict=True):
+            cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(index)), notations[name])
+            # Only now is it known that 999,9 or 9.999 is a code.
+            cells = without_codes(cells, scan.hints.missing.get(name, ()))
+            columns.append(from_serials(cells, dates[name]) if name in dates else cells)
         yield replace(
             non_empty,
             cells=pa.RecordBatch.from_arrays(columns, names=list(names.values())),
