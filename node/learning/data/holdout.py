@@ -16,10 +16,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.learning.data.split import split_groups
-from node.learning.data.table import Rows
+from node.learning.data.table import Mask, Rows
 from node.learning.spec.recipe import Latest, Recipe
 from node.ml.ports import LearnerError
-from node.tables import TableError, as_text, column_names, file_source, open_rows, plain, with_types
+from node.tables import TableError, as_text, column_names, file_source, open_rows, parse_read_as, plain, with_types
 
 HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""
@@ -27,7 +27,6 @@ HASHED_CELLS: Final = 1 << 17
 """How many cells to convert to text at once."""
 HASHED_ROWS_MIN: Final = 1024
 
-Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 Hashes = np.ndarray[tuple[int], np.dtype[np.uint64]]
 
 
@@ -63,27 +62,27 @@ def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> M
     if rows.examples is not None and (own := rows.examples.own_split()) is not None:
         return own
     if isinstance(setting, Latest):
-        is_held_out = latest_rows(data, setting.latest)
+        is_held_out = latest_rows(data, setting.latest, rows=rows)
     else:
         is_held_out = group_hashes(recipe, rows, data, split_key) % HOLDOUT_DIVISOR == 0
     assert len(is_held_out) == rows.count, "both passes read the same rows"
     return is_held_out if recipe.privacy is not None else _clear_if_all(is_held_out)
 
 
-def local_test_mask(data: Path, held_out: str | Latest, seed: int = 0) -> Mask:
+def local_test_mask(data: Path, held_out: str | Latest, seed: int = 0, rows: Rows | None = None) -> Mask:
     """Return a mask of the test rows for a local run: a quarter of the groups, or the latest fifth of the rows.
 
-    Raises `LearnerError`.
+    It covers `rows`, which came from this file, or else all rows. Raises `LearnerError`.
     """
     if isinstance(held_out, Latest):
-        return latest_rows(data, held_out.latest)
-    return split_groups(_hashed_rows(data, b"", held_out).tolist(), seed=seed)
+        return latest_rows(data, held_out.latest, rows=rows)
+    return split_groups(_hashed_rows(data, b"", held_out, rows).tolist(), seed=seed)
 
 
-def tuning_mask(recipe: Recipe, data: Path, groups: Hashes, is_training: Mask) -> Mask:
+def tuning_mask(recipe: Recipe, rows: Rows, data: Path, groups: Hashes, is_training: Mask) -> Mask:
     """Return a mask of a fifth of the training rows, chosen by the same rule as the job's held-out rows."""
     if isinstance(recipe.held_out, Latest):
-        return latest_rows(data, recipe.held_out.latest, among=is_training)
+        return latest_rows(data, recipe.held_out.latest, among=is_training, rows=rows)
     # The next digit of the hash is independent of the one that chose the held-out rows.
     is_tuning: Mask = is_training & (groups // HOLDOUT_DIVISOR % HOLDOUT_DIVISOR == 0)
     return is_tuning
@@ -93,45 +92,48 @@ def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Ha
     """Return a keyed hash of each row. It is equal for rows that a split must keep together. Raises `LearnerError`."""
     if rows.examples is not None:
         return np.array([_hash(group, split_key) for group in rows.examples.group_ids()], np.uint64)
-    return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None)
+    return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None, rows)
 
 
-def _hashed_rows(path: Path, key: bytes, group: str | None) -> Hashes:
+def _hashed_rows(path: Path, key: bytes, group: str | None, rows: Rows | None) -> Hashes:
     """Hash each row's cells in file order. With `group`, only that column is hashed, unless its cell is empty."""
     hashes = array("Q")
     try:
-        source = file_source(path)
-        names = column_names(source)
+        source, read_as = file_source(path), parse_read_as(() if rows is None else rows.read_as)
+        names = column_names(source, read_as)
         # Read everything as text: columns that the job doesn't use may have ambiguous types.
-        batches = open_rows(source, columns=names, texts=dict.fromkeys(names, ())).batches
+        batches = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), read_as=read_as).batches
         step = max(HASHED_ROWS_MIN, HASHED_CELLS // max(1, len(names)))
         for cells in (batch.cells.slice(at, step) for batch in batches for at in range(0, len(batch.rows) or 1, step)):
-            rows = _join_cells(cells, cells.schema.names)
+            texts = _join_cells(cells, cells.schema.names)
             if group is not None:
                 if group not in names:
                     raise LearnerError(f"{path.name} has no column {group}, which the job's held_out setting names.")
-                rows = [group_value or row for group_value, row in zip(_join_cells(cells, [group]), rows, strict=True)]
-            hashes.extend(_hash(row.encode(), key) for row in rows)
+                texts = [own or row for own, row in zip(_join_cells(cells, [group]), texts, strict=True)]
+            hashes.extend(_hash(row.encode(), key) for row in texts)
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    return np.array(hashes, np.uint64)
+    return np.array(hashes, np.uint64) if rows is None else rows.select_kept(np.array(hashes, np.uint64))
 
 
-def latest_rows(path: Path, column: str, among: Mask | None = None) -> Mask:
+def latest_rows(path: Path, column: str, among: Mask | None = None, rows: Rows | None = None) -> Mask:
     """Return a mask of the latest fifth of the rows, or of those in `among`, ordered by `column`.
 
-    Ties stay together, and rows without a value are used for training. Raises `LearnerError`.
+    Ties stay together, and rows without a value are used for training. The masks cover `rows`, which came from this
+    file, or else all rows. Raises `LearnerError`.
     """
     try:
-        source = file_source(path)
-        names = column_names(source)
+        source, read_as = file_source(path), parse_read_as(() if rows is None else rows.read_as)
+        names = column_names(source, read_as)
         if column not in names:
             raise LearnerError(f"{path.name} has no column {column}, which the job's held_out setting names.")
-        rows = open_rows(source, columns=names, texts={name: () for name in names if name != column})
-        cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in rows.batches])})
+        opened = open_rows(source, columns=names, texts={name: () for name in names if name != column}, read_as=read_as)
+        cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in opened.batches])})
     except TableError as error:
         raise LearnerError(f"{error}.") from error
-    times = with_types(cells, rows.types)[column]
+    if rows is not None and rows.kept is not None:
+        cells = cells.filter(pa.array(rows.kept))
+    times = with_types(cells, opened.types)[column]
     if pa.types.is_string(times.type) or pa.types.is_boolean(times.type):
         raise LearnerError(
             f"{path.name}: cannot order rows by column {column}. held_out.latest needs a date, time or numeric column."

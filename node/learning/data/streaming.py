@@ -14,17 +14,22 @@ import numpy as np
 import pyarrow as pa
 
 from node import tables
-from node.learning.data.holdout import Mask, held_out_mask
+from node.learning.data.holdout import held_out_mask
 from node.learning.data.table import (
     Codes,
+    Mask,
     RowNumbers,
     Rows,
     checked_batches,
     collect_rows,
+    has_label,
     joined,
     label_columns,
     open_columns,
     parse_rows,
+    require_labels,
+    select_rows,
+    with_exclusions,
 )
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Column, Date, Numeric
@@ -69,6 +74,19 @@ class _File:
             yield joined(pending)
         _release_memory()
 
+    def kept_blocks(self, names: Collection[str], kept: Mask | None) -> Iterator[tuple[pa.Table, RowNumbers]]:
+        """Like `blocks`, for the rows in `kept`, or for all if it is None."""
+        if kept is None:
+            yield from self.blocks(names)
+            return
+        start = 0
+        for cells, rows in self.blocks(names):
+            own, start = kept[start : start + len(rows)], start + len(rows)
+            if len(own) != len(rows):
+                raise self.changed()
+            if own.any():
+                yield select_rows(cells, rows, own)
+
     def require_unchanged(self) -> None:
         if _version_of(self.path) != self.version:
             raise self.changed()
@@ -83,7 +101,7 @@ class StreamedRows:
 
     recipe: Recipe
     resident: Rows
-    """All rows in file order, without their numbers and dates. Codes have the narrowest type that fits."""
+    """The labelled rows in file order, without their numbers and dates. Codes have the narrowest type that fits."""
     is_held_out: Mask
     file: _File
 
@@ -136,7 +154,7 @@ class StreamedRows:
                 yield slice(start, start + step), Rows(min(step, count - start), {}, {}, None, ())
             return
         start = 0
-        for cells, rows in self.file.blocks({column.name for column in columns}):
+        for cells, rows in self.file.kept_blocks({column.name for column in columns}, self.resident.kept):
             if start + len(rows) > self.resident.count:
                 raise self.file.changed()
             yield slice(start, start + len(rows)), parse_rows(self.recipe, columns, cells, rows)
@@ -148,14 +166,14 @@ class StreamedRows:
         return self.recipe.model_copy(update={"columns": tuple(columns)})
 
 
-def read_or_stream(recipe: Recipe, path: Path, split_key: bytes) -> Rows | StreamedRows:
+def read_or_stream(recipe: Recipe, path: Path, split_key: bytes, read_as: Sequence[str] = ()) -> Rows | StreamedRows:
     """Validate the labelled rows, and load them if they are few. Raises `LearnerError`."""
-    file = _File(path, _version_of(path), open_columns(recipe, path, labelled=True))
+    file = _File(path, _version_of(path), open_columns(recipe, path, labelled=True, read_as=read_as))
     if file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
-        rows = collect_rows(recipe, path, file.opened, labelled=True)
+        rows = collect_rows(recipe, path, file.opened, labelled=True, read_as=read_as)
         _release_memory()
         return rows
-    resident = _validate(recipe, file)
+    resident = replace(_validate(recipe, file), read_as=tuple(read_as))
     _release_memory()
     try:
         return StreamedRows(recipe, resident, held_out_mask(recipe, resident, path, split_key), file)
@@ -173,10 +191,14 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
     kept: dict[str, list[pa.Array]] = {
         name: [] for name in (*(column.name for column in recipe.discrete), *label_columns(recipe))
     }
-    valid, numbers = _streamed_columns(recipe), []
+    valid, numbers, masks = _streamed_columns(recipe), [], []
     # The only note on such a column is that it is empty, which all blocks must agree on.
     notes_of: dict[str, tuple[str, ...]] = {}
-    for cells, rows in file.blocks(file.opened.names):
+    for block in file.blocks(file.opened.names):
+        masks.append(has_label(recipe, block[0]))
+        if not masks[-1].any():
+            continue
+        cells, rows = select_rows(*block, masks[-1])
         numbers.append(rows)
         for name, chunks in kept.items():
             chunks.append(_compressed(cells[name].combine_chunks()))
@@ -186,6 +208,8 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
                 notes_of[column.name] = notes_of.get(column.name, notes) and notes
             except LearnerError:
                 valid.remove(column)
+    is_labelled = np.concatenate(masks)
+    require_labels(recipe, file.path, is_labelled)
     rows, numbers = np.concatenate(numbers), []
     all_notes, codes, undeclared = list[str](), {}, dict[str, Undeclared]()
     for column in recipe.columns:
@@ -193,7 +217,8 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
             all_notes += notes_of[column.name]
         elif isinstance(column, Numeric | Date):
             # Which of several errors comes first depends on the whole column.
-            parse_rows(recipe, [column], pa.concat_tables(cells for cells, _ in file.blocks([column.name])), rows)
+            whole = pa.concat_tables(cells for cells, _ in file.kept_blocks([column.name], is_labelled))
+            parse_rows(recipe, [column], whole, rows)
             raise file.changed()
         else:
             parsed = parse_rows(recipe, [column], _restored(kept, [column.name]), rows)
@@ -203,7 +228,8 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
             if column.name not in label_columns(recipe):
                 del kept[column.name]
     labelled = parse_rows(recipe, (), _restored(kept, label_columns(recipe)), rows, labelled=True)
-    return replace(labelled, codes=codes, notes=tuple(all_notes), reading=file.opened.notes, undeclared=undeclared)
+    resident = replace(labelled, codes=codes, notes=tuple(all_notes), reading=file.opened.notes, undeclared=undeclared)
+    return with_exclusions(recipe, resident, is_labelled)
 
 
 def _streamed_columns(recipe: Recipe) -> list[Column]:

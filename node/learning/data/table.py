@@ -6,6 +6,7 @@ because they end up in logs. This module runs in the worker and in commands, nev
 
 import contextlib
 import json
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -28,6 +29,7 @@ from node.ml.ports import LearnerError
 from node.tables import (
     Batch,
     TableError,
+    as_text,
     cause_of,
     file_source,
     open_rows,
@@ -51,6 +53,7 @@ _SHOWN_CLASSES_MAX: Final = 20
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
+Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
 RowNumbers = np.ndarray[tuple[int], np.dtype[np.int64]]
 
 
@@ -75,6 +78,19 @@ class Rows:
     """The examples from a program's `load_data`, which replace the columns."""
     undeclared: Mapping[str, Undeclared] = field(default_factory=dict)
     """For each open column, the categories whose codes follow the declared ones."""
+    read_as: tuple[str, ...] = ()
+    """The hints that the file was read with. Any further pass over it needs the same."""
+    kept: Mask | None = None
+    """Which of the file's rows these are, if some were excluded because their label is missing."""
+
+    @property
+    def unlabelled(self) -> int:
+        """The number of the file's rows that were excluded because their label is missing."""
+        return 0 if self.kept is None else len(self.kept) - self.count
+
+    def select_kept(self, values: np.ndarray[Any, Any]) -> np.ndarray[Any, Any]:
+        """Align an array that has a value for each of the file's rows with these rows."""
+        return values if self.kept is None else values[self.kept]
 
     def code_of(self, column: Categorical | Boolean, category: str) -> int:
         """Return the code of a declared category, or of one that was added to an open column."""
@@ -93,6 +109,7 @@ class Rows:
             weights=None if self.weights is None else self.weights[selection],
             examples=None if self.examples is None else self.examples[selection],
             undeclared=self.undeclared,
+            read_as=self.read_as,
         )
 
 
@@ -112,8 +129,25 @@ class _Column:
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
-    return collect_rows(recipe, path, open_columns(recipe, path, labelled=labelled, read_as=read_as), labelled=labelled)
+    """Read the rows in file order, with labels if `labelled`, which excludes rows that have none.
+
+    Raises `LearnerError`.
+    """
+    opened = open_columns(recipe, path, labelled=labelled, read_as=read_as)
+    return collect_rows(recipe, path, opened, labelled=labelled, read_as=read_as)
+
+
+def read_texts(path: Path, column: str, rows: Rows) -> pa.Array:
+    """Read a column as text, such as an id, for the `rows` that came from this file. Missing values are null.
+
+    Raises `LearnerError`.
+    """
+    opened = _open(path, rows.read_as, columns=[column], texts={column: ()}, only=True)
+    if column not in opened.names:
+        raise LearnerError(f"{path.name} is missing the column {column}, which the recipe requires.")
+    texts = as_text(plain(joined(checked_batches(path, opened.batches))[0][column].combine_chunks()))
+    texts = _normalize_cells(pa.chunked_array([texts]))
+    return texts if rows.kept is None else texts.filter(pa.array(rows.kept))
 
 
 def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:
@@ -125,7 +159,8 @@ def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequenc
         if isinstance(column, Categorical)
     }
     if recipe.classes:
-        categorical[recipe.label_name] = tuple(recipe.classes)
+        assert isinstance(recipe.label, Categorical)
+        categorical[recipe.label_name] = (*recipe.classes, *recipe.label.missing)
     opened = _open(path, read_as, columns=required, texts=categorical, only=True)
     missing_columns = [name for name in required if name not in opened.names]
     if missing_columns:
@@ -142,12 +177,60 @@ def label_columns(recipe: Recipe) -> list[str]:
     return [recipe.label_name, *filter(None, [event, recipe.weight])]
 
 
-def collect_rows(recipe: Recipe, path: Path, opened: tables.Rows, *, labelled: bool) -> Rows:
+def collect_rows(
+    recipe: Recipe, path: Path, opened: tables.Rows, *, labelled: bool, read_as: Sequence[str] = ()
+) -> Rows:
     """Load and validate all rows from `open_columns`. Raises `LearnerError`."""
     table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
-    return replace(parse_rows(recipe, recipe.columns, table, rows, labelled=labelled), reading=opened.notes)
+    kept = has_label(recipe, table) if labelled else np.ones(len(rows), np.bool_)
+    require_labels(recipe, path, kept)
+    parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), labelled=labelled)
+    return with_exclusions(recipe, replace(parsed, reading=opened.notes, read_as=tuple(read_as)), kept)
+
+
+def has_label(recipe: Recipe, table: pa.Table) -> Mask:
+    """Return a mask of the rows whose label is neither empty nor a missing code. An invalid label counts as one."""
+    if isinstance(label := recipe.label, Survival):
+        return _has_time_and_event(label, table)
+    cells = _normalize_cells(table[recipe.label_name])
+    is_missing = np.asarray(cells.is_null())
+    if isinstance(label, Numeric) and label.missing:
+        values, invalid = _parse_floats(cells, label.missing)
+        is_missing = np.isnan(values) & ~np.asarray(invalid)
+    elif isinstance(label, Categorical):
+        encoded = as_text(cells).dictionary_encode(null_encoding="encode")
+        is_code = (_match_texts(label, encoded.dictionary)[1] == MISSING) & np.asarray(encoded.dictionary.is_valid())
+        is_missing = is_missing | is_code[encoded.indices.to_numpy()]
+    return ~is_missing
+
+
+def select_rows(table: pa.Table, rows: RowNumbers, kept: Mask) -> tuple[pa.Table, RowNumbers]:
+    """Return the cells and the row numbers of the `kept` rows."""
+    return (table, rows) if kept.all() else (table.filter(pa.array(kept)), rows[kept])
+
+
+def require_labels(recipe: Recipe, path: Path, kept: Mask) -> None:
+    """Raise `LearnerError` if `has_label` kept no row."""
+    if not kept.any():
+        raise LearnerError(
+            f"{path.name} has no labelled rows: {_label_source(recipe)} is empty or a missing code in every row."
+        )
+
+
+def with_exclusions(recipe: Recipe, rows: Rows, kept: Mask) -> Rows:
+    """Record which of the file's rows `rows` are, and tell the owner how many were excluded."""
+    if kept.all():
+        return rows
+    note = f"excluded {len(kept) - rows.count:,} of {len(kept):,} rows, in which {_label_source(recipe)} is missing"
+    return replace(rows, notes=(note, *rows.notes), kept=kept)
+
+
+def _label_source(recipe: Recipe) -> str:
+    if isinstance(recipe.label, Survival):
+        return f"the time {recipe.label.name} or the event {recipe.label.event}"
+    return f"the label {recipe.label_name}"
 
 
 def parse_rows(
@@ -241,14 +324,7 @@ def _weights(recipe: Recipe, column: _Column) -> Floats:
 
 
 def _numbers(declared: Numeric, column: _Column) -> Floats:
-    markers = [text for text in declared.missing if isinstance(text, str)]
-    values = _floats(column, markers, "if it marks a missing value, add it to the column's `missing` list")
-    for marker in declared.missing:
-        # The marker "999" must also match 999 in Parquet, and the 999.0 that pandas writes in columns with NaN.
-        with contextlib.suppress(ValueError), np.errstate(over="ignore"):
-            number = float(marker)
-            # Parquet may store the marker as float32, which rounds values such as -99.9.
-            values[(values == number) | (values == float(np.float32(number)))] = np.nan
+    values = _floats(column, declared.missing, "if it marks a missing value, add it to the column's `missing` list")
     column.reject_where(np.abs(values) > VALUE_MAX, f"the magnitude exceeds {VALUE_MAX:g}")
     return transformed(declared, values)
 
@@ -266,18 +342,30 @@ def transformed(declared: Numeric, values: Floats) -> Floats:
     return np.sign(values) * np.log1p(np.abs(values)) if declared.transform == "signed_log" else values
 
 
-def _floats(column: _Column, markers: Sequence[str], hint: str) -> Floats:
+def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:
     """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
-    cells = column.cells
-    if _is_text(cells) and markers:
-        cells = pc.if_else(pc.is_in(cells, pa.array(markers)), pa.scalar(None, pa.string()), cells)
+    values, invalid = _parse_floats(column.cells, markers)
+    first = pc.index(invalid, True).as_py()
+    cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
+    column.reject_where(invalid, f"not a finite number; {cause or hint}")
+    return values
+
+
+def _parse_floats(cells: pa.Array, markers: Sequence[float | str]) -> tuple[Floats, pa.Array]:
+    """Return the values, with NaN for missing and invalid cells, and a mask of the invalid ones."""
+    if _is_text(cells) and (texts := [marker for marker in markers if isinstance(marker, str)]):
+        cells = pc.if_else(pc.is_in(cells, pa.array(texts)), pa.scalar(None, pa.string()), cells)
     elif pa.types.is_boolean(cells.type):
         cells = cells.cast(pa.uint8())
-    values, invalid = typed("number", cells)
-    first = pc.index(invalid, True).as_py()
-    cause = cause_of(cells[first].as_py()) if first >= 0 and _is_text(cells) else None
-    column.reject_where(invalid, f"not a finite number; {cause or hint}")
-    return _to_numpy(values, np.nan)
+    numbers, invalid = typed("number", cells)
+    values = _to_numpy(numbers, np.nan)
+    for marker in markers:
+        # The marker "999" must also match 999 in Parquet, and the 999.0 that pandas writes in columns with NaN.
+        with contextlib.suppress(ValueError), np.errstate(over="ignore"):
+            number = float(marker)
+            # Parquet may store the marker as float32, which rounds values such as -99.9.
+            values[(values == number) | (values == float(np.float32(number)))] = np.nan
+    return values, invalid
 
 
 def untransformed(declared: Numeric, values: Floats) -> Floats:
@@ -359,33 +447,45 @@ def _booleans(column: _Column) -> Codes:
 
 
 def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
-    """Parse the time and event columns as signed times. `rows` are the row numbers. Raises `LearnerError`."""
+    """Parse the time and event columns as signed times, for the rows that have both.
+
+    `rows` are the row numbers. Raises `LearnerError`.
+    """
+    table, rows = select_rows(table, rows, _has_time_and_event(label, table))
     time, event = (_Column(name, _normalize_cells(table[name]), rows) for name in (label.name, label.event))
     advice = "the time must be a duration, such as the days from diagnosis to the event or the last follow-up"
-    time.reject_where(time.cells.is_null(), "the time is missing; remove such rows")
     times = _floats(time, (), advice)
-    time.reject_where(~((times >= 0) & (times <= VALUE_MAX)), f"the time must be between 0 and {VALUE_MAX:g}")
-    event.reject_where(event.cells.is_null(), "the event is missing; use 0 if the row is censored, or remove it")
+    time.reject_where(
+        ~((times >= 0) & (times <= VALUE_MAX)),
+        f"the time must be between 0 and {VALUE_MAX:g}{_advice_on_codes(label.name)}",
+    )
     flags, not_boolean = typed("boolean", event.cells)
     numbers = _to_numpy(pc.if_else(not_boolean, typed("number", event.cells)[0], flags.cast(pa.float64())), np.nan)
-    event.reject_where((numbers != 0) & (numbers != 1), "the event must be 1 (observed) or 0 (censored)")
+    event.reject_where(
+        (numbers != 0) & (numbers != 1),
+        f"the event must be 1 (observed) or 0 (censored){_advice_on_codes(label.event)}",
+    )
     return signed_times(times, numbers == 1)
 
 
+def _has_time_and_event(label: Survival, table: pa.Table) -> Mask:
+    time, event = (_normalize_cells(table[name]).is_valid() for name in (label.name, label.event))
+    return np.asarray(pc.and_(time, event))
+
+
 def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
-    """Parse the label. Every row must have a valid one."""
+    """Parse the label of rows that `has_label` kept."""
     column = _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows)
     match recipe.label:
         case Survival():
             values = survival_labels(recipe.label, table, rows)
         case Numeric():
             values = _numbers(recipe.label, column)
-            column.reject_where(np.isnan(values), "the label is missing; remove unlabelled rows")
         case Categorical():
             undeclared, codes = _open_categories(recipe.label, column)
-            column.reject_where(codes == MISSING, "the label is missing; remove unlabelled rows")
-            if (is_unknown := (codes == UNKNOWN) | (codes >= len(recipe.classes))).any():
+            if (is_unknown := (codes < 0) | (codes >= len(recipe.classes))).any():
                 advice = _advice_on_classes(recipe.label_name, recipe.classes, undeclared.counts(codes))
+                advice = _advice_on_codes(column.name) + advice
                 column.reject_where(is_unknown, f"the label must be one of {_format_names(recipe.classes)}{advice}")
             values = codes.astype(np.float64)
         case str():
@@ -393,12 +493,16 @@ def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floa
             is_other = (values != 0) & (values != 1)
             counts = Counter(f"{value:.0f}" for value in values[is_other & (values == np.floor(values))])
             advice = _advice_on_classes(recipe.label, ("0", "1"), counts) if counts else ""
-            column.reject_where(is_other, f"the label must be 0 or 1{advice}")
+            column.reject_where(is_other, f"the label must be 0 or 1{_advice_on_codes(column.name)}{advice}")
         case None:
             raise AssertionError("a recipe with columns has a label")
         case other:
             assert_never(other)
     return values
+
+
+def _advice_on_codes(column: str) -> str:
+    return ". If the value is a missing code, exclude its rows with --missing " + shlex.quote(f"{column}=CODE")
 
 
 def _advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:

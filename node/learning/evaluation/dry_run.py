@@ -5,7 +5,7 @@ Loading, small-group suppression and training are the same as in a real job, but
 
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -112,6 +112,7 @@ def try_job(
     rounds: int,
     progress: Callable[[int], None] = lambda _round: None,
     max_update: float | None = None,
+    read_as: Sequence[str] = (),
 ) -> Trial:
     """Train on about three quarters of the rows and evaluate on the rest.
 
@@ -119,11 +120,11 @@ def try_job(
     Raises `LearnerError` if the job cannot train on this data.
     """
     if JobSpec.parse(recipe_json).is_trees:
-        return _try_trees(recipe_json, data, rounds, progress)
+        return _try_trees(recipe_json, data, rounds, progress, read_as)
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
-    rows = read_rows(recipe, data, labelled=True)
+    rows = read_rows(recipe, data, labelled=True, read_as=read_as)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows)
     check_private_program(recipe, rows)
     train_rows, test_rows = map(rows.part, _split(recipe, rows, data))
@@ -185,15 +186,17 @@ def try_job(
     )
 
 
-def _try_trees(recipe_json: bytes, data: Path, rounds: int, progress: Callable[[int], None]) -> Trial:
+def _try_trees(
+    recipe_json: bytes, data: Path, rounds: int, progress: Callable[[int], None], read_as: Sequence[str]
+) -> Trial:
     """Early stopping gets validation rows of its own, so that the test rows select nothing."""
     recipe = JobSpec.parse(recipe_json).recipe
-    rows = read_rows(recipe, data, labelled=True)
+    rows = read_rows(recipe, data, labelled=True, read_as=read_as)
     summary, (blob,) = summarize(recipe_json, data, loaded=rows)
     train, test = _split(recipe, rows, data)
     is_training, validation_rows = np.isin(np.arange(rows.count), train), None
     if recipe.held_out:
-        is_validation = tuning_mask(recipe, data, group_hashes(recipe, rows, data, b""), is_training)
+        is_validation = tuning_mask(recipe, rows, data, group_hashes(recipe, rows, data, b""), is_training)
         if (is_training & ~is_validation).any():
             is_training, validation_rows = is_training & ~is_validation, rows.part(np.flatnonzero(is_validation))
     train_rows, test_rows, started_s = rows.part(np.flatnonzero(is_training)), rows.part(test), time.monotonic()
@@ -227,7 +230,7 @@ def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[list[int], list[int]
         return np.flatnonzero(~own).tolist(), np.flatnonzero(own).tolist()
     is_test = None
     if not isinstance(recipe.held_out, bool):
-        is_test = local_test_mask(data, recipe.held_out)
+        is_test = local_test_mask(data, recipe.held_out, rows=rows)
     elif rows.examples is not None and rows.examples.groups is not None:
         is_test = split_groups(list(rows.examples.group_ids()))
     if is_test is not None:

@@ -76,7 +76,7 @@ def finetune(
     notes += check_classes(rows, is_strict=False)
     is_held_out = validation_mask(recipe, rows, data, split)
     groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
-    is_tuning = tuning_mask(recipe, data, groups, ~is_held_out)
+    is_tuning = tuning_mask(recipe, rows, data, groups, ~is_held_out)
     masks = (~is_held_out, ~is_held_out & ~is_tuning, is_tuning, is_held_out)
     training, fitting, tuning, validation = (rows.part(np.flatnonzero(mask)) for mask in masks)
     if not fitting.count or not tuning.count:

@@ -15,10 +15,10 @@ from typing import Final
 import numpy as np
 
 from node.learning.data.examples import check_classes, read_rows
-from node.learning.data.holdout import Hashes, Mask, group_hashes, held_out_mask
+from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
-from node.learning.data.table import Floats, Rows
+from node.learning.data.table import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.forest_outputs import notes_on_categories
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
@@ -75,7 +75,7 @@ def report_on(
         rows = rows.part(np.flatnonzero(own))
     if split is None:
         require_ranges(outside_model(preprocessing, rows), accepted)
-        if (groups := _groups_in_file(recipe, rows, data, read_as)) is None:
+        if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
             if isinstance(recipe.held_out, str):
                 notes.append(f"could not group the rows by {recipe.held_out}: standard errors assume independent rows")
@@ -152,11 +152,11 @@ def selection_in(recipe: Recipe) -> Selection:
     return JobSpec.from_json(recipe.model_dump(mode="json")).selection
 
 
-def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, read_as: Sequence[str]) -> Hashes | None:
+def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
     """The groups of a file's rows, if the job has groups and the file identifies them."""
     if rows.examples is not None:
         return group_hashes(recipe, rows, data, b"")
-    if not isinstance(recipe.held_out, str) or read_as:
+    if not isinstance(recipe.held_out, str):
         return None
     try:
         return group_hashes(recipe, rows, data, b"")

@@ -161,7 +161,7 @@ def test_a_number_that_cannot_be_scaled_is_refused_by_column_and_row(tmp_path, l
         ("age,sex,pain,ill\n5,f,1,1\nold,f,1,1\n", "Column age, row 2: not a finite number"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,maybe,1\n", "Column pain, row 2: expected true or false"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1,2\n", "Column ill, row 2: the label must be 0 or 1"),
-        ("age,sex,pain,ill\n5,f,1,1\n5,f,1,\n", "Column ill, row 2: the label must be 0 or 1"),
+        ("age,sex,pain,ill\n5,f,1,\n5,f,1,\n", "rows.csv has no labelled rows"),
         ("age,sex,pain,ill\n5,f,1,yes\n", "Column ill, row 1: not a finite number"),
         ("age,sex,pain,ill\n5,f,1,1\n5,f,1\n", "rows.csv, row 2: 3 cells; the header has 4"),
         ('age,sex,pain,ill\n5,f,1,1\n5,f,1,"1\n6,f,1,0\n', "rows.csv, row 2: an unclosed quote"),

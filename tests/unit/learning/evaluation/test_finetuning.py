@@ -137,7 +137,7 @@ def test_tuning_rows_follow_the_jobs_split_rule(tmp_path, held_out):
     rows = read_rows(parsed, data, labelled=True)
     is_held_out = held_out_mask(parsed, rows, data, KEY)
 
-    is_tuning = tuning_mask(parsed, data, group_hashes(parsed, rows, data, KEY), ~is_held_out)
+    is_tuning = tuning_mask(parsed, rows, data, group_hashes(parsed, rows, data, KEY), ~is_held_out)
 
     assert not (is_tuning & is_held_out).any()
     assert 40 <= is_tuning.sum() <= 120

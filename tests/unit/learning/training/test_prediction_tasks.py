@@ -88,7 +88,7 @@ def test_numbers_are_learnt_as_by_a_known_library(tmp_path):
 
 @pytest.mark.parametrize(
     ("labels", "words"),
-    [(["barolo", ""], "row 2: the label is missing"), (["barolo", "merlot"], "row 2: the label must be one of barolo")],
+    [(["", ""], "has no labelled rows"), (["barolo", "merlot"], "row 2: the label must be one of barolo")],
 )
 def test_a_row_needs_a_label_that_the_job_names(tmp_path, labels, words):
     path = write(tmp_path / "rows.csv", ["acid"], np.ones((2, 1)), "cultivar", labels)

@@ -159,12 +159,10 @@ def test_events_at_time_zero_stay_distinct_from_censoring(tmp_path, observed, ce
     ("time", "event", "message"),
     [
         (-1, 1, "Column T, row 2: the time must be between 0"),
-        ("", 1, "Column T, row 2: the time is missing"),
         ("2020-01-01", 1, "Column T, row 2: not a finite number"),
         (math.inf, 1, "Column T, row 2: not a finite number"),
         (5, 2, r"Column E, row 2: the event must be 1 \(observed\) or 0"),
         (5, "dead", "Column E, row 2: the event must be 1"),
-        (5, "", "Column E, row 2: the event is missing"),
     ],
 )
 def test_invalid_times_and_events_are_rejected(tmp_path, time, event, message):
