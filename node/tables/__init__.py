@@ -12,6 +12,7 @@ from node.tables.layout import NA_VALUES, is_na
 from node.tables.matching import category_patterns, fold, literal, padded, with_categories
 from node.tables.missing_codes import SuspectedCode, describe_codes, find_missing_codes
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
+from node.tables.persons import PersonColumn, find_person_column
 from node.tables.raw import Batch, BrokenRow
 from node.tables.read_as import ReadAs, code_hints, parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
@@ -32,6 +33,7 @@ __all__ = [
     "Fit",
     "Fitting",
     "Misfit",
+    "PersonColumn",
     "ReadAs",
     "Rows",
     "SuspectedCode",
@@ -48,6 +50,7 @@ __all__ = [
     "draft_columns",
     "file_source",
     "find_missing_codes",
+    "find_person_column",
     "fold",
     "is_na",
     "literal",

@@ -1,0 +1,81 @@
+"""Finds the column that identifies persons, in a table with several rows per person.
+
+Only its name can tell `patient_id` from `hospital_id` or `product_id`: their values look alike.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.tables.identifiers import name_words
+from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.reading import column_names, open_rows
+from node.tables.sources import TableSource
+from node.tables.typed import as_text, plain
+
+PERSONS_MIN: Final = 10
+"""With fewer values, a column such as `id` or `subject` more likely holds sites or topics."""
+
+_ID = "(id|uid|uuid|guid|identifier)"
+_SUFFIX = f"({_ID}|no|nr|nbr|num|number|nummer|key|code|hash|ref|pseudonym)"
+_SUBJECTS = (
+    "(patient|patienten|paciente|pat|pt|subject|subj|usubj|participant|person|individual|respondent|proband|bene"
+    "|beneficiary|customer|cust|kunden|client|cliente|borrower|applicant|cardholder|policyholder|student|pupil|child|donor)"
+)
+_ROLES = "(member|user|employee|emp|worker|driver|player|account|acct|household)"
+_NAMES: Final = (
+    f"(.* )?({_SUBJECTS} ?{_SUFFIX}|mrn|ssn|pid|seqn|eid|(nhs|medical record|social security) {_SUFFIX})",
+    f"{_ID} ?{_SUBJECTS}|(patient|subject|participant|person|individual|respondent|customer|client|student)",
+    f"(.* )?{_ROLES} ?{_SUFFIX}|{_ID} ?{_ROLES}|member|user|employee",
+    _ID,
+)
+"""The likeliest first: beside a `patient_id`, a `user_id` is whoever entered the row."""
+
+
+@dataclass(frozen=True, slots=True)
+class PersonColumn:
+    """A column of person ids, of which some repeat."""
+
+    name: str
+    persons: int
+    rows: int
+    """The rows that have an id."""
+    missing: int
+    """The rows that have none."""
+
+
+def find_person_column(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> PersonColumn | None:
+    """Like `person_column_in`, reading only the columns that are named like person ids. Raises `TableError`."""
+    if not (names := _candidates(column_names(source, read_as))):
+        return None
+    rows = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), only=True, read_as=read_as)
+    return person_column_in(pa.Table.from_batches([batch.cells for batch in rows.batches]))
+
+
+def person_column_in(table: Any) -> PersonColumn | None:
+    """The person ids of a `pyarrow.Table`; None if it has none, or only one row per person."""
+    for name in _candidates(table.column_names):
+        ids = as_text(plain(table[name].combine_chunks())).drop_null()
+        persons = pc.count_distinct(ids).as_py()
+        if _are_ids(name, ids, persons):
+            return PersonColumn(name, persons, len(ids), table.num_rows - len(ids)) if persons < len(ids) else None
+    return None
+
+
+def _candidates(names: Sequence[str]) -> list[str]:
+    spelled = {name: " ".join(name_words(name)) for name in names}
+    return list(dict.fromkeys(name for pattern in _NAMES for name in names if re.fullmatch(pattern, spelled[name])))
+
+
+def _are_ids(name: str, ids: Any, persons: int) -> bool:
+    words = "".join(name_words(name))
+    if re.fullmatch(f".+{_ID}|{_ID}.+|.*(mrn|ssn)", words) and words not in ("pid", "eid"):
+        return persons > 2
+    # A column `customer` may also hold kinds of customers, which are words, or a measurement.
+    has_digits = pc.mean(pc.match_substring_regex(ids, "[0-9]")).as_py() or 0
+    has_fractions = pc.any(pc.match_substring_regex(ids, r"^-?[0-9]*\.[0-9]*[1-9]")).as_py()
+    return persons >= PERSONS_MIN and has_digits > 0.5 and not has_fractions
