@@ -76,6 +76,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.Approval.SerializeToString,
                 response_deserializer=operator__pb2.Outcome.FromString,
                 _registered_method=True)
+        self.ApproveWithHints = channel.unary_unary(
+                '/lepton.Operator/ApproveWithHints',
+                request_serializer=operator__pb2.Approval.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
         self.FetchJobFile = channel.unary_unary(
                 '/lepton.Operator/FetchJobFile',
                 request_serializer=operator__pb2.JobFileCall.SerializeToString,
@@ -219,6 +224,13 @@ class OperatorServicer:
 
     def Approve(self, request, context):
         """Binds a data file of the member's folder, or a data set of its vault, to a job and approves it on the ledger.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveWithHints(self, request, context):
+        """Approve, for an approval with `read_as`. An older daemon rejects this call, but would ignore the unknown field.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -383,6 +395,11 @@ def add_OperatorServicer_to_server(servicer, server):
             ),
             'Approve': grpc.unary_unary_rpc_method_handler(
                     servicer.Approve,
+                    request_deserializer=operator__pb2.Approval.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'ApproveWithHints': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveWithHints,
                     request_deserializer=operator__pb2.Approval.FromString,
                     response_serializer=operator__pb2.Outcome.SerializeToString,
             ),
@@ -688,6 +705,33 @@ class Operator:
             request,
             target,
             '/lepton.Operator/Approve',
+            operator__pb2.Approval.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveWithHints(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveWithHints',
             operator__pb2.Approval.SerializeToString,
             operator__pb2.Outcome.FromString,
             options,

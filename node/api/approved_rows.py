@@ -28,17 +28,19 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
             "this job held out no validation rows, so its model was trained on all of yours. Run the job with "
             "held_out = true, or score the model on other rows with: lepton model evaluate --data FILE"
         )
-    async with approved_data_of(session, job, version) as path:
+    async with approved_data_of(session, job, version) as (path, read_as):
         key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])
         validation_rows = None if version["here"] is None else version["here"]["rows"]
         proposed = proposed_participants(job["participants"], job["left_out"])
         partition = f"{proposed.index(org)}/{len(proposed)}"
-        yield path, JobSplit(key.hex(), job["rows"][org], validation_rows, partition)
+        yield path, JobSplit(key.hex(), job["rows"][org], validation_rows, partition, read_as)
 
 
 @asynccontextmanager
-async def approved_data_of(session: Session, job: Job, version: ModelVersion) -> AsyncIterator[Path]:
-    """Yield the file or folder that this participant approved. Raises `InvalidArgument` or `LearnerError`."""
+async def approved_data_of(
+    session: Session, job: Job, version: ModelVersion
+) -> AsyncIterator[tuple[Path, tuple[str, ...]]]:
+    """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
     from node.app.folder import approved_data
 
@@ -63,4 +65,4 @@ async def approved_data_of(session: Session, job: Job, version: ModelVersion) ->
             path = folder.root / selection.path
             path = path.resolve() if path.is_dir() else path
             await run_in_thread(lambda: approved_data.require_unchanged(path, selection))
-        yield path
+        yield path, selection.read_as

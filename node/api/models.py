@@ -365,7 +365,7 @@ class Models:
         if data is not None:
             await run_in_thread(lambda: self._export_state_dict(path, out, self._session.find_file(Path(data))))
         elif version is not None and self._session.settings.org in (job := await self._job_of(str(model)))["rows"]:
-            async with approved_data_of(self._session, job, version) as source:
+            async with approved_data_of(self._session, job, version) as (source, _):
                 await run_in_thread(lambda: self._export_state_dict(path, out, source))
         else:
             raise InvalidArgument(

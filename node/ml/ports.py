@@ -3,7 +3,7 @@
 A "recipe" is a training job's specification of its columns, model and hyperparameters.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
@@ -30,6 +30,8 @@ class Statistics:
     """Local only: a message for each column whose values are mostly outside the job's stated range."""
     device: str = ""
     """Local only: describes the device that the job will train on."""
+    suspected_codes: str = ""
+    """Local only, from `review`: a message about values that probably mean "missing". Empty if there are none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,13 @@ class Learner(Protocol):
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
         """Validate `data` (CSV or Parquet) against the recipe and compute its statistics."""
+        ...
+
+    async def review(self, job: Digest, recipe: bytes, data: Path, read_as: Sequence[str]) -> Statistics:
+        """Like `statistics`, for a table that is about to be approved: also look for missing codes.
+
+        It is read with the hints `read_as`. The other methods use those that were stored with the approval.
+        """
         ...
 
     async def prepare(

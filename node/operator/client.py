@@ -121,15 +121,19 @@ class OperatorClient:
         data_set: str = "",
         basis: bytes = b"",
         accept_range: Sequence[str] = (),
+        read_as: Sequence[str] = (),
     ) -> Outcome:
         """Approve a training job with `data`, a file in the member's folder, or `data_set`, `owner/name` in its vault.
 
         `basis` is the id of the request or authorisation that permits using another member's data set. `accept_range`
-        names columns whose values are correct although they are outside the range that the job expects.
+        names columns whose values are correct although they are outside the range that the job expects. `read_as` has
+        the values of `--read-as`, such as `missing=weight=999`.
         """
-        approval = operator_pb2.Approval(job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range)
-        call = self._stub.Approve(approval, timeout=APPROVE_TIMEOUT_S)
-        return _from_wire(await self._call(call))
+        approval = operator_pb2.Approval(
+            job=job, data=data, data_set=data_set, basis=basis, accept_range=accept_range, read_as=read_as
+        )
+        method = self._stub.ApproveWithHints if read_as else self._stub.Approve
+        return _from_wire(await self._call(method(approval, timeout=APPROVE_TIMEOUT_S)))
 
     async def review_study(
         self,
@@ -271,6 +275,11 @@ class OperatorClient:
             )
         if code is grpc.StatusCode.DEADLINE_EXCEEDED:
             return DaemonUnreachable(f"the daemon of {self._folder} did not respond in time; see its log")
+        if code is grpc.StatusCode.UNIMPLEMENTED:
+            return DaemonRefused(
+                f"the daemon of {self._folder} runs an older release, which doesn't support this command or one of its "
+                "options: restart it with this release"
+            )
         return DaemonRefused(error.details() or code.name)
 
 

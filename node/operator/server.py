@@ -85,7 +85,9 @@ class OperatorBackend(Protocol):
         """Sign and send transactions (contract, method, payload), without waiting for a block."""
         ...
 
-    async def approve(self, job: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str]) -> Outcome:
+    async def approve(
+        self, job: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str], read_as: Sequence[str]
+    ) -> Outcome:
         """Check a file or a data set against the job, approve the job with it, and wait for the block."""
         ...
 
@@ -208,9 +210,17 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def Approve(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
         async with _refusals(context):
             outcome = await self._backend.approve(
-                request.job, request.data, request.data_set, request.basis, tuple(request.accept_range)
+                request.job,
+                request.data,
+                request.data_set,
+                request.basis,
+                tuple(request.accept_range),
+                tuple(request.read_as),
             )
             return _to_wire(outcome)
+
+    async def ApproveWithHints(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
+        return await self.Approve(request, context)
 
     async def ReviewStudy(self, request: operator_pb2.StudyApproval, context: Any) -> operator_pb2.Json:
         async with _refusals(context):

@@ -331,6 +331,7 @@ class MemberNode:
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
+        rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         learner = learner_of(
             self._folder,
             self._settings,
@@ -339,9 +340,9 @@ class MemberNode:
             self._participants_of,
             lambda id_: self._terms_of(id_).recipe,
             lambda id_: self._terms_of(id_).rounds,
+            rows.read_as,
         )
         sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
-        rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
         records, memory_mb = StudyRecords(self._folder.approvals, sealer), self._settings.learning.memory_mb

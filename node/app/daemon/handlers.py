@@ -233,7 +233,13 @@ class Backend:
         return await self._renewal.present(decoded, Signature(endorsement) if endorsement else None)
 
     async def approve(
-        self, job_id: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str] = ()
+        self,
+        job_id: bytes,
+        data: str,
+        data_set: str,
+        basis: bytes,
+        accept_range: Sequence[str] = (),
+        read_as: Sequence[str] = (),
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -243,9 +249,9 @@ class Backend:
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
         if data_set:
-            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range)
+            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as)
         else:
-            prepared = await self._approvals.with_file(job, data, accept_range)
+            prepared = await self._approvals.with_file(job, data, accept_range, read_as)
         method, payload = "approve", encode(prepared.approve)
         if job.aggregation.secure:
             try:

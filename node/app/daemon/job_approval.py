@@ -1,12 +1,13 @@
 """Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.queries.privacy import charge_summary
+from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
 from node.app.folder.privacy_checks import why_inconsistent
@@ -82,23 +83,28 @@ class Approvals:
             )
         raise OperatorRefusal(f"the job is {state}; only a proposed job can be approved")
 
-    async def with_file(self, job: JobView, data: str, accept_range: Collection[str] = ()) -> PreparedApproval:
+    async def with_file(
+        self, job: JobView, data: str, accept_range: Collection[str] = (), read_as: Sequence[str] = ()
+    ) -> PreparedApproval:
         """Prepare an approval that trains on a file or folder in the member's folder."""
         self._require_not_approved(job)
         self._require_acceptable(job)
         path = self._chooser.file(data)
         await self._require_no_bypass(path, ())
-        statistics = await self._statistics(job, path, data, accept_range)
+        hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
+        statistics = await self._statistics(job, path, data, accept_range, hints)
         try:
             previous = await asyncio.to_thread(read_selection, self._folder.approvals, job.id)
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
         # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
-        if isinstance(previous, FileCommitment) and previous.path == data:
+        # Other hints may give another row count, so they need a commitment and a record of their own.
+        if isinstance(previous, FileCommitment) and (previous.path, previous.read_as) == (data, hints.read_as):
             salt = previous.salt
         else:
             salt = self._entropy.bytes(SALT_BYTES)
-        committed = replace(await asyncio.to_thread(commit_data, path, data, salt), notes=statistics.notes)
+        committed = await asyncio.to_thread(commit_data, path, data, salt)
+        committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "", self._org)
@@ -106,7 +112,7 @@ class Approvals:
         return PreparedApproval(approve, self._notes(statistics, charge))
 
     async def with_data_set(
-        self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = ()
+        self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = (), read_as: Sequence[str] = ()
     ) -> PreparedApproval:
         """Prepare an approval that trains on the latest version of a data set in the vault.
 
@@ -117,12 +123,13 @@ class Approvals:
         self._require_acceptable(job)
         charge = charge_summary(self._state, job, data, self._org)
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
-        selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data)
+        hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
+        selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         assert selection.root is not None
         try:
             path = await self._rows.choose(job.id, selection)
             await self._require_no_bypass(path, (data,))
-            statistics = await self._statistics(job, path, data, accept_range)
+            statistics = await self._statistics(job, path, data, accept_range, hints)
             await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
@@ -181,18 +188,28 @@ class Approvals:
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
 
-    async def _statistics(self, job: JobView, path: Path, name: str, accept_range: Collection[str]) -> Statistics:
+    async def _statistics(
+        self, job: JobView, path: Path, name: str, accept_range: Collection[str], hints: Hints
+    ) -> Statistics:
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
             deleted = await self._delete_earlier_outputs(job)
-            statistics = await algorithm_of(job, self._learner).statistics(path)
+            algorithm = algorithm_of(job, self._learner)
+            if JobSpec.lenient(job.terms.recipe).has_columns:
+                statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
+            else:
+                statistics = await algorithm.statistics(path)
+            if statistics.suspected_codes:
+                raise OperatorRefusal(f"cannot approve the job with {name} yet: {statistics.suspected_codes}")
             require_ranges(statistics.outside, accept_range)
         except (ProgramRefused, DeviceError) as error:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        return replace(statistics, notes=(*statistics.notes, *warnings, *self._egress.warnings(job), *deleted))
+        return replace(
+            statistics, notes=(*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
+        )
 
     async def _delete_earlier_outputs(self, job: JobView) -> tuple[str, ...]:
         """An earlier attempt may have used other data, which the program must not carry into the job."""

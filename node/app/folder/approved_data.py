@@ -11,11 +11,11 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.app.folder.commitments import FileCommitment, commit_data, parse_commitment, parse_notes
+from node.app.folder.commitments import FileCommitment, commit_data, parse_commitment, parse_lists
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
@@ -28,7 +28,7 @@ from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import JobView, why_not_used
+from node.ledger.contracts.training import Approval, JobView, why_not_used
 from node.ledger.system import later_ms
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
@@ -52,6 +52,8 @@ class SelectedDataSet:
     """Warnings about the rows that the operator saw when approving the job."""
     is_opaque: bool = False
     """Whether the job's program reads the file itself. It may then be any file, and it keeps its original name."""
+    read_as: tuple[str, ...] = field(default=(), compare=False)
+    """The `--read-as` hints with which the job reads the table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,13 +94,21 @@ class ApprovedRows:
         return why_inconsistent(job) if refusal is None else refusal.reason
 
     async def path(self, job: Digest) -> Path:
-        job_view = training.job(view(self._state, training.CONTRACT), job)
-        approvals = () if job_view is None else job_view.approvals
-        own = next((approval for approval in approvals if approval.org == self._org), None)
+        own = self._own_approval(job)
         path = await asyncio.to_thread(self._path, job, None if own is None else own.data)
         # Checked in every round, because the budget may be newer than the approval.
         await self.require_no_bypass(path, [] if own is None else [dataset.data for dataset in own.used])
         return path
+
+    async def selection(self, job: Digest) -> FileCommitment | SelectedDataSet | None:
+        """The record of the approval on the ledger, or else of the last attempt. Raises `LearnerError`, `OSError`."""
+        own = self._own_approval(job)
+        return await asyncio.to_thread(read_selection, self._folder.approvals, job, None if own is None else own.data)
+
+    async def read_as(self, job: Digest) -> tuple[str, ...]:
+        """The hints with which the job reads its table. Raises `LearnerError`, `OSError`."""
+        selection = await self.selection(job)
+        return () if selection is None else selection.read_as
 
     async def study_path(self, study: Digest, approved: Digest) -> Path:
         """The table that this member approved for a study, given its commitment. Raises `LearnerError`, `OSError`."""
@@ -136,12 +146,18 @@ class ApprovedRows:
                 "root": root,
                 "notes": chosen.notes,
                 "opaque": chosen.is_opaque,
+                "read_as": chosen.read_as,
             }
         ).encode()
         directory = self._folder.approvals
         await asyncio.to_thread(make_private_folder, directory)
         await asyncio.to_thread(archive_selection, directory, job)
         await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
+
+    def _own_approval(self, job: Digest) -> Approval | None:
+        job_view = training.job(view(self._state, training.CONTRACT), job)
+        approvals = () if job_view is None else job_view.approvals
+        return next((approval for approval in approvals if approval.org == self._org), None)
 
     def _path(self, job: Digest, approved: Digest | None, what: str = "job") -> Path:
         selection = read_selection(self._folder.approvals, job, approved)
@@ -257,7 +273,13 @@ def read_selection(
     Raises `LearnerError` if the selection file is damaged.
     """
     earlier = None if approved is None else _read_selection(approvals, _selection_name(job, approved))
-    return earlier or _read_selection(approvals, job.hex())
+    if earlier is None:
+        return _read_selection(approvals, job.hex())
+    # The same data may have been approved again, with other hints.
+    with suppress(LearnerError):
+        if (latest := _read_selection(approvals, job.hex())) is not None and _fingerprint(latest) == approved:
+            return latest
+    return earlier
 
 
 def archive_selection(approvals: Path, job: Digest) -> None:
@@ -268,11 +290,12 @@ def archive_selection(approvals: Path, job: Digest) -> None:
     Raises `OSError`, `LearnerError`.
     """
     selection = _read_selection(approvals, job.hex())
-    data = (
-        selection.commitment if isinstance(selection, FileCommitment) else None if selection is None else selection.root
-    )
-    if data is not None:
+    if selection is not None and (data := _fingerprint(selection)) is not None:
         (approvals / f"{job.hex()}.json").replace(approvals / f"{_selection_name(job, data)}.json")
+
+
+def _fingerprint(selection: FileCommitment | SelectedDataSet) -> Digest | None:
+    return selection.commitment if isinstance(selection, FileCommitment) else selection.root
 
 
 def _selection_name(job: Digest, data: Digest) -> str:
@@ -288,8 +311,8 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
             return parse_commitment(content)
         root = content.get("root")
         chosen = None if root is None else Digest(bytes.fromhex(root))
-        is_opaque = content.get("opaque") is True
-        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, parse_notes(content), is_opaque)
+        is_opaque, (notes, read_as) = content.get("opaque") is True, parse_lists(content)
+        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, notes, is_opaque, read_as)
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError) as error:

@@ -36,6 +36,8 @@ class FileCommitment:
     commitment: Digest
     notes: tuple[str, ...] = field(default=(), compare=False)
     """Warnings about the rows, from when they were approved for a job."""
+    read_as: tuple[str, ...] = field(default=(), compare=False)
+    """The `--read-as` hints with which the job reads the file."""
 
 
 def commit_file(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
@@ -79,6 +81,7 @@ def keep(folder: Path, name: str, committed: FileCommitment) -> None:
         "salt": committed.salt.hex(),
         "commitment": committed.commitment.hex(),
         "notes": committed.notes,
+        "read_as": committed.read_as,
     }
     write_atomically(folder / f"{name}.json", json.dumps(content).encode(), mode=PRIVATE_MODE)
 
@@ -86,9 +89,10 @@ def keep(folder: Path, name: str, committed: FileCommitment) -> None:
 def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:
     """Read what `keep` wrote. Raises `KeyError`, `TypeError`, `ValueError`."""
     salt, commitment = (bytes.fromhex(content[field]) for field in ("salt", "commitment"))
-    return FileCommitment(str(content["path"]), salt, Digest(commitment), parse_notes(content))
+    return FileCommitment(str(content["path"]), salt, Digest(commitment), *parse_lists(content))
 
 
-def parse_notes(content: Mapping[str, Any]) -> tuple[str, ...]:
-    """The notes in a commitment file; files from older versions have none. Raises `TypeError`."""
-    return tuple(str(note) for note in content.get("notes", ()))
+def parse_lists(content: Mapping[str, Any]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """The notes and the hints in a record; files from older versions have none. Raises `TypeError`."""
+    notes, read_as = (tuple(map(str, content.get(name, ()))) for name in ("notes", "read_as"))
+    return notes, read_as

@@ -3,7 +3,7 @@
 import hashlib
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from pathlib import Path
@@ -123,6 +123,7 @@ def learner_of(
     participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
     recipe_of: Callable[[Digest], bytes] | None = None,
     rounds_of: Callable[[Digest], int] | None = None,
+    read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
 ) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
@@ -151,6 +152,7 @@ def learner_of(
         participants_of=participants_of,
         recipe_of=recipe_of,
         rounds_of=rounds_of,
+        read_as_of=read_as_of,
         models_of=lambda job: folder.models / job.hex()[:SHORT_ID_DIGITS],
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines, learner.stage_of(job)),

@@ -3,6 +3,7 @@
 A program's worker sends these as JSON, so every field is bounded. This module must not import torch.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
@@ -42,6 +43,8 @@ class JobSplit:
     """The number of rows on which the daemon evaluated the model, if it did."""
     partition: str = "0/1"
     """The member's position among the participants, by which a program may select its examples."""
+    read_as: Sequence[str] = ()
+    """The hints with which the member approved its table."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ passes through `output_checks`. This module must not import torch or pyarrow.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -109,6 +109,7 @@ class ProcessLearner:
         rounds_of: Callable[[Digest], int] | None = None,
         models_of: Callable[[Digest], Path] | None = None,
         recipe_of: Callable[[Digest], bytes] | None = None,
+        read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
         output: Callable[[Digest, list[str]], None] | None = None,
         outputs_of: Callable[[Digest], OutputSettings] = lambda _job: OutputSettings(),
         device: str = "auto",
@@ -134,6 +135,7 @@ class ProcessLearner:
             models_of: Returns a job's folder of models, where a training script's own tensors are kept.
             recipe_of: Returns a job's approved recipe, the only one that its worker gets. None if the operator supplies
                 the recipes, as in commands.
+            read_as_of: Returns the hints with which a job's table was approved, for requests that have none.
             output: Receives the lines that a job's program prints, in another thread.
             outputs_of: Returns where a job's program writes its files.
             device: auto, cpu, cuda or mps.
@@ -152,6 +154,7 @@ class ProcessLearner:
         self._rounds_of = rounds_of
         self._models_of = models_of
         self._recipe_of = recipe_of
+        self._read_as_of = read_as_of
         self._output = output
         self._outputs_of = outputs_of
         self._unconfined = unconfined
@@ -168,12 +171,18 @@ class ProcessLearner:
         """Describes the device that a worker last reported, at a job's approval or after a round."""
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
-        request = {"do": "statistics", "split_key": self._split_key}
+        return await self._statistics(job, recipe, data)
+
+    async def review(self, job: Digest, recipe: bytes, data: Path, read_as: Sequence[str]) -> Statistics:
+        return await self._statistics(job, recipe, data, read_as=list(read_as), finds_codes=True)
+
+    async def _statistics(self, job: Digest, recipe: bytes, data: Path, **options: Any) -> Statistics:
+        request = {"do": "statistics", "split_key": self._split_key, **options}
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
         notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
         await asyncio.to_thread(output_checks.check_statistics, recipe, parts[0])
         self.device = reply.device
-        return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside, reply.device)
+        return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside, reply.device, reply.codes)
 
     async def start(self, job: Digest, recipe: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:
         """Build the recipe's program and return its start file."""
@@ -236,7 +245,9 @@ class ProcessLearner:
         return output_checks.checked_evaluation(recipe, reply.metrics)
 
     async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
-        return await self.scores(job, model, data, JobSplit(self._split_key, approved_rows, None))
+        read_as = () if self._read_as_of is None else await self._read_as_of(job)
+        split = JobSplit(self._split_key, approved_rows, None, read_as=read_as)
+        return await self.scores(job, model, data, split, read_as)
 
     async def scores(
         self, job: Digest, model: bytes, data: Path, split: JobSplit | None, read_as: Sequence[str] = ()
@@ -308,6 +319,8 @@ class ProcessLearner:
         if parts[0] != approved:
             # A worker is set up for one program, and would run any other with that program's permissions.
             await asyncio.to_thread(approval.require_approved, approved, parts[0])
+        if data is not None and self._read_as_of is not None and "read_as" not in request:
+            request = {**request, "read_as": list(await self._read_as_of(job))}
         if job not in self._processes:
             await self._make_room()
         if job not in self._processes:

@@ -85,8 +85,9 @@ class StatisticsReply(StrictModel):
     reading: Notes
     outside: dict[Line, Line] = Field(max_length=COLUMNS_MAX + 1)
     device: Line = ""
+    codes: Annotated[str, AfterValidator(safe_message)] = ""
 
-    added = ("device",)
+    added = ("device", "codes")
 
 
 class DevicesReply(StrictModel):
