@@ -29,6 +29,8 @@ class PriorUse(TypedDict):
     """How a data set was used so far, whether or not it has a budget now."""
 
     spent: int
+    unit: str | None
+    """The column that identifies the persons whom the budget and the spending are for; None for rows."""
     uncharged_jobs: list[JobUse]
     """Among the network's newest jobs, those that were approved while the data set had no budget."""
     key_holders: list[str]

@@ -174,7 +174,7 @@ class Aggregation(TypedDict):
 
 
 class Privacy(TypedDict):
-    """A job's differential privacy guarantee for each row."""
+    """A job's differential privacy guarantee for each row or, with a `privacy_unit`, person."""
 
     epsilon: float
     delta: float
@@ -214,6 +214,8 @@ class JobOptions(TypedDict):
     aggregation: Aggregation
     privacy_cost: int | None
     """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
+    privacy_unit: str | None
+    """The column that identifies the persons whom the job protects, or `group_ids`. None for rows."""
 
 
 class JobSummary(JobOptions):
@@ -238,7 +240,7 @@ class JobSummary(JobOptions):
     participants: list[str]
     approved: list[str]
     rows: dict[str, int]
-    """The count of training rows of each member that approved."""
+    """The count of training rows of each member that approved or, with a `privacy_unit`, of its persons."""
     weights: dict[str, int]
     training_round: int
     phase: str | None

@@ -90,7 +90,9 @@ class ApprovedRows:
         now_ms = later_ms(self._state, self._clock.now().wall_ms)
         used = next((approval.used for approval in job.approvals if approval.org == self._org), ())
         refusal = why_not_used(self._state, used, self._org, job.terms.purpose, time_ms=now_ms)
-        refusal = refusal or privacy.why_unpaid(self._state, [dataset.data for dataset in used], job.id, self._org)
+        data_sets = [dataset.data for dataset in used]
+        refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
+        refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
         return why_inconsistent(job) if refusal is None else refusal.reason
 
     async def path(self, job: Digest) -> Path:

@@ -8,6 +8,7 @@ from typing import BinaryIO
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.privacy import describe_unit
 from node.learning.spec.recipe import Privacy
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
@@ -19,8 +20,8 @@ CHUNK_BYTES = 1 << 20
 def why_inconsistent(job: JobView) -> str | None:
     """Why the job's terms may not mean what they appear to; None if they do.
 
-    Budgets and the egress policy trust the privacy cost on the ledger, while the recipe determines the noise. The
-    proposer chooses both.
+    Budgets and the egress policy trust the privacy cost and unit on the ledger, while the recipe determines the noise
+    and the clipping. The proposer chooses both.
     """
     spec = JobSpec.lenient(job.terms.recipe)
     settings = _effective_privacy(spec)
@@ -35,6 +36,9 @@ def why_inconsistent(job: JobView) -> str | None:
         problem = "its recipe uses differential privacy, but it declares no cost to the ledger"
     elif job.privacy_cost != settings.cost:
         problem = f"it declares a privacy cost of {job.privacy_cost}, but its recipe spends {settings.cost}"
+    elif job.privacy_unit != settings.unit:
+        declared, applied = describe_unit(job.privacy_unit), describe_unit(settings.unit)
+        problem = f"it declares privacy per {declared} to the ledger, but its recipe has privacy per {applied}"
     elif job.terms.rounds != settings.rounds:
         problem = f"it has {job.terms.rounds} rounds, but its noise is calibrated for {settings.rounds}"
     else:

@@ -45,6 +45,7 @@ from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
 from node.edge.storage import NewerFormat, is_address
 from node.edge.storage.formats import check_tag
+from node.ledger.contracts.privacy import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 from node.ml.accounting import DEFAULT_DELTA
 from node.operator import whose
@@ -136,6 +137,8 @@ class Egress(_Strict):
     delta: Annotated[float, Field(ge=1e-30, le=0.01, strict=True)] = DEFAULT_DELTA
     """The δ to which a job's guarantee is converted for the comparison with `epsilon_max`, so that a large δ gains it
     nothing."""
+    unit: Annotated[str, Field(strict=True)] | None = None
+    """Each job must use person-level differential privacy, with this id column as its `[privacy] unit`."""
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
     """Each job's `minimum` must be at least this."""
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
@@ -150,6 +153,11 @@ class Egress(_Strict):
     def _check(self) -> Self:
         if self.delta != DEFAULT_DELTA and self.epsilon_max is None:
             raise ValueError("delta has no effect without epsilon_max; set both")
+        if self.unit is not None and (not is_unit(self.unit) or self.unit == GROUP_IDS):
+            raise ValueError(
+                f"unit must name the column that identifies a person, in 1 to {UNIT_CHARACTERS_MAX} printable "
+                f"characters; {GROUP_IDS} is the proposer's code, so it cannot be required"
+            )
         return self
 
 

@@ -34,6 +34,7 @@ from node.learning.spec.recipe import CLASSES_MIN, INITIAL_ARRAYS, UNUSED_TRAINI
 from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
+from node.ledger.contracts.privacy import UNITS_SINCE
 from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
@@ -349,6 +350,11 @@ class JobProposal:
                 )
             exact = replace(exact_options(self.terms.minimum), leaf_values_max=LEAF_VALUES_MAX)
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
+        if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
+            raise JobFileError(
+                f"[privacy] unit needs protocol version {UNITS_SINCE}, but the network has {protocol}; to adopt it, "
+                "run: lepton network upgrade"
+            )
         if aggregation.bits == Aggregation().bits and not aggregation.secure:
             # Unmasked values fit into 24 bits, so the precision is the same.
             aggregation = replace(aggregation, bits=24)
@@ -358,6 +364,7 @@ class JobProposal:
             holds_out=bool(recipe.held_out),
             leaf_values_max=LEAF_VALUES_MAX,
             privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
+            privacy_unit=recipe.privacy_unit,
         )
         named = named_terms(options)
         if protocol >= PROPOSE_JOB_SINCE:

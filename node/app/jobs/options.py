@@ -10,8 +10,8 @@ from node.operator import shapes
 
 
 def options_as_json(options: JobOptions) -> shapes.JobOptions:
-    """The terms that the proposer chose, and the privacy cost."""
-    terms = {name: getattr(options, name) for name in (*FILE_TERMS, "privacy_cost")}
+    """The terms that the proposer chose, and the privacy cost and unit."""
+    terms = {name: getattr(options, name) for name in (*FILE_TERMS, "privacy_cost", "privacy_unit")}
     return cast(shapes.JobOptions, terms | {"aggregation": aggregation_as_json(options.aggregation)})
 
 

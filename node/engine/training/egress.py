@@ -5,7 +5,7 @@ that was tightened after the approval still applies. The algorithm clips updates
 training and the commitment, so a training program cannot bypass that.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -19,6 +19,7 @@ from node.engine.training.requests import ModelRequest
 from node.learning.spec.job import FEDAVG, JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
+from node.learning.spec.privacy import describe_unit
 from node.learning.trees.boosting import length_bound
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View, view
@@ -50,6 +51,8 @@ class EgressPolicy:
     """The smallest allowed k of a study."""
     allow_trees: bool | None = None
     """Whether jobs may sum histograms, whose cells may have one row. By default they may, unless `k_min` is set."""
+    unit: str | None = None
+    """Each job must be differentially private for the persons that this column identifies."""
 
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
@@ -71,14 +74,7 @@ class EgressPolicy:
             violations.append("egress.norm_max is set, but the job's algorithm does not clip its updates")
         if self.require_secure and not job.aggregation.secure:
             violations.append("egress.require_secure is set, but the job does not use secure aggregation")
-        if self.epsilon_max is not None:
-            limit = f"egress.epsilon_max is {self.epsilon_max:g}"
-            if job.privacy_cost is None:
-                violations.append(f"{limit}, but the job does not use differential privacy")
-            elif job.privacy_cost > cost_of(self.epsilon_max, self.delta):
-                # Costs don't depend on δ, so a job cannot hide a weak guarantee behind a large δ.
-                epsilon = epsilon_of(job.privacy_cost, self.delta)
-                violations.append(f"{limit}, but the job has ε = {epsilon:g} at δ = {self.delta:g}")
+        violations += self._privacy_violations(job)
         if job.terms.minimum < self.contributors_min:
             violations.append(
                 f"egress.contributors_min is {self.contributors_min}, but the job's minimum is {job.terms.minimum}"
@@ -86,6 +82,20 @@ class EgressPolicy:
         if not self.allow_open_columns and has_open_columns(job.terms.recipe):
             violations.append("egress.allow_open_columns is false, but the job has columns with open = true")
         return violations
+
+    def _privacy_violations(self, job: JobView) -> Iterator[str]:
+        if self.epsilon_max is not None:
+            limit = f"egress.epsilon_max is {self.epsilon_max:g}"
+            if job.privacy_cost is None:
+                yield f"{limit}, but the job does not use differential privacy"
+            elif job.privacy_cost > cost_of(self.epsilon_max, self.delta):
+                # Costs don't depend on δ, so a job cannot hide a weak guarantee behind a large δ.
+                yield f"{limit}, but the job has ε = {epsilon_of(job.privacy_cost, self.delta):g} at δ = {self.delta:g}"
+        if self.unit is not None:
+            if job.privacy_cost is None:
+                yield f"egress.unit is {self.unit}, but the job does not use differential privacy"
+            elif job.privacy_unit != self.unit:
+                yield f"egress.unit is {self.unit}, but the job's ε is per {describe_unit(job.privacy_unit)}"
 
     def study_violations(self, k: int, sites: int, values: int = 0) -> list[str]:
         """Describe each requirement that a study with this many data owners, or a query with sums of `values`, fails.
@@ -104,6 +114,8 @@ class EgressPolicy:
             )
         if self.epsilon_max is not None:
             violations.append("egress.epsilon_max is set, but queries do not use differential privacy")
+        if self.unit is not None:
+            violations.append("egress.unit is set, but queries do not use differential privacy")
         if sites < self.contributors_min:
             violations.append(
                 f"egress.contributors_min is {self.contributors_min}, but the study's data owners number {sites}"

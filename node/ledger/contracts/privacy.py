@@ -1,20 +1,24 @@
-"""Privacy budgets: an owner's limit on what all training jobs together may reveal about a row of a data set.
+"""Privacy budgets: an owner's limit on what all training jobs together may reveal about a row or a person.
 
 Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.ml.accounting`). All versions and
 grantees of a data set share its budget. The `training` contract calls `charge`, `refund` and `settle`. A budget
 cannot bind a member that has the rows, so `access` releases the key only to the budget's `key_recipients`.
+
+A budget's *unit* is the column that identifies a person, or None for rows. Costs in different units don't add up to a
+guarantee in either, so a job must have exactly that unit, and the unit cannot change while anything is spent.
 
 ==============================  ==========================================================
 key                             value
 ==============================  ==========================================================
 ``budget/<data>``               `Budget`
 ``spent/<data>``                the sum of the charges; never above the limit, never reset
+``unit/<data>``                 the unit of the budget and of the charges; absent for rows
 ``charge/<data>/<job>/<org>``   `Charge`
 ``listed/<data>/...``           charges as `job/org`, newest first, even if refunded
 ==============================  ==========================================================
 
-Refusals: unknown-data, not-owner, bad-budget, below-spent, no-budget, unknown-recipient, already, and from `charge`:
-not-private, bad-used, over-budget.
+Refusals: unknown-data, not-owner, bad-budget, bad-unit, spent-in-other-unit, below-spent, no-budget, unknown-recipient,
+already, and from `charge`: not-private, other-unit, bad-used, over-budget.
 """
 
 import re
@@ -24,7 +28,7 @@ from dataclasses import dataclass, replace
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, View
+from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, View, is_text
 from node.ledger.state import Readable
 
 NAME = "privacy"
@@ -32,16 +36,23 @@ BUDGETS_SINCE = 2
 """The protocol version that introduced this contract."""
 LIMIT_MAX = 10**10
 """About ε = 5,000."""
+UNITS_SINCE = 3
+"""The protocol version from which jobs and budgets can protect persons."""
+UNIT_CHARACTERS_MAX = 128
+GROUP_IDS = "group_ids"
+"""The unit of a job whose program says what a person is. That is the proposer's code, so no budget can have it."""
 
 SETTLED = "rounds-refunded"
 """The event whose body is a `Settlement`."""
+PER_PERSON = "per-person"
+"""The event that follows `budget-set` if the budget has a unit, which is its body."""
 
 _DELTA = re.compile(r"[1-9](\.[0-9]{1,16})?e-(0[1-9]|[1-9][0-9])")
 
 
 @dataclass(frozen=True, slots=True)
 class SetBudget:
-    """`set-budget`: set or change the budget of the caller's data set."""
+    """`set-budget`: set or change the budget of the caller's data set. It keeps its unit."""
 
     data: str
     limit: int
@@ -51,8 +62,16 @@ class SetBudget:
 
 
 @dataclass(frozen=True, slots=True)
+class SetPersonBudget:
+    """`set-person-budget`: like `set-budget`, for all rows that have the same value in the column `unit`."""
+
+    budget: SetBudget
+    unit: str
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveBudget:
-    """`remove-budget`: lift all restrictions. What was spent still counts if a budget is set again."""
+    """`remove-budget`: lift all restrictions. What was spent, and its unit, still count if a budget is set again."""
 
     data: str
 
@@ -115,6 +134,19 @@ def spent(ledger: Readable, data: str) -> int:
     return View(ledger, NAME).load(int, f"spent/{data}") or 0
 
 
+def unit_of(ledger: Readable, data: str) -> str | None:
+    """The unit of a data set's budget or, if that was removed, of what is spent. None for rows, or without either."""
+    entries = View(ledger, NAME)
+    if entries.protocol < UNITS_SINCE or (budget(ledger, data) is None and not spent(ledger, data)):
+        return None
+    return entries.load(str, f"unit/{data}")
+
+
+def is_unit(text: str) -> bool:
+    """Whether a job can have this unit."""
+    return bool(text) and is_text(text, UNIT_CHARACTERS_MAX)
+
+
 def charge_of(ledger: Readable, data: str, job: Digest, org: OrgId) -> Charge | None:
     """What a job costs a participant's data set; None if nothing was, or if its job never started."""
     return View(ledger, NAME).load(Charge, _charge_key(data, job, org))
@@ -127,15 +159,27 @@ def charges(ledger: Readable, data: str, count: int) -> list[Charge]:
     return [entry for entry in listed if entry is not None]
 
 
-def why_not_charged(ledger: Readable, data: str, cost: int | None) -> Refusal | None:
+def why_not_charged(ledger: Readable, data: str, cost: int | None, unit: str | None = None) -> Refusal | None:
     """Why a job with this cost (None: without differential privacy) may not use the data set; None if it may."""
     current = budget(ledger, data)
     if current is None:
         return None
     if cost is None or cost < 1:
         return Refusal("not-private", f"{data} has a privacy budget, so only jobs with [privacy] may train on it.")
+    if refusal := why_other_unit(ledger, (data,), unit):
+        return refusal
     if spent(ledger, data) + cost > current.limit:
         return Refusal("over-budget", f"The job would overdraw the privacy budget; see: lepton privacy show {data}")
+    return None
+
+
+def why_other_unit(ledger: Readable, data_sets: Sequence[str], unit: str | None) -> Refusal | None:
+    """Why a job with this unit does not protect what the budget of one of these data sets does; None if it does."""
+    for data in data_sets:
+        if budget(ledger, data) is not None and unit != unit_of(ledger, data):
+            return Refusal(
+                "other-unit", f"The job's privacy unit differs from the budget's; see: lepton privacy show {data}"
+            )
     return None
 
 
@@ -161,7 +205,7 @@ def why_key_withheld(ledger: Readable, data: str, recipient: OrgId) -> Refusal |
     )
 
 
-def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | None) -> None:
+def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | None, unit: str | None) -> None:
     """Charge the caller's approval to each of these data sets that has a budget. Raises `Rejected`.
 
     Participants that use the same data set pay separately, because each of them releases its own noisy updates.
@@ -173,7 +217,7 @@ def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | 
         if data_sets.count(data) > 1:
             # A row that is in two versions would have twice the sensitivity that the noise is calibrated for.
             raise Rejected("bad-used", f"{data} has a privacy budget, so train on only one of its versions.")
-        if refusal := why_not_charged(context.ledger, data, cost):
+        if refusal := why_not_charged(context.ledger, data, cost, unit):
             raise Rejected(*refusal)
         assert cost is not None, "a job without a cost was refused"
         record = Charge(data, job, context.org, cost)
@@ -215,6 +259,26 @@ def _charge_key(data: str, job: Digest, org: OrgId) -> str:
 
 def _set_budget(context: Context, call: SetBudget) -> None:
     sharing.require_own(context.other(sharing.NAME), call.data, context.org)
+    _store_budget(context, call, unit_of(context.ledger, call.data))
+
+
+def _set_person_budget(context: Context, call: SetPersonBudget) -> None:
+    data = call.budget.data
+    sharing.require_own(context.other(sharing.NAME), data, context.org)
+    if not is_unit(call.unit) or call.unit == GROUP_IDS:
+        raise Rejected(
+            "bad-unit",
+            f"The unit must name a column other than {GROUP_IDS}, in 1 to {UNIT_CHARACTERS_MAX} printable characters.",
+        )
+    # A job that has not ended holds a charge of at least 1, so this also covers running jobs.
+    if spent(context.ledger, data) and call.unit != unit_of(context.ledger, data):
+        raise Rejected(
+            "spent-in-other-unit", f"Jobs were charged to {data} in another unit, which cannot be converted."
+        )
+    _store_budget(context, call.budget, call.unit)
+
+
+def _store_budget(context: Context, call: SetBudget, unit: str | None) -> None:
     if not 1 <= call.limit <= LIMIT_MAX or not _DELTA.fullmatch(call.delta):
         raise Rejected("bad-budget", f"The limit must be 1 to {LIMIT_MAX}, and delta must be written like 1e-05.")
     if call.limit < spent(context.ledger, call.data):
@@ -224,6 +288,12 @@ def _set_budget(context: Context, call: SetBudget) -> None:
     recipients = () if previous is None else previous.key_recipients
     context.store(f"budget/{call.data}", Budget(call.limit, call.delta, recipients))
     context.emit("budget-set", encode(call))
+    if unit is not None:
+        context.store(f"unit/{call.data}", unit)
+        context.emit(PER_PERSON, encode(unit))
+    elif context.protocol >= UNITS_SINCE and context.get(f"unit/{call.data}") is not None:
+        # Left by a budget that was removed, and of which nothing is spent.
+        context.delete(f"unit/{call.data}")
 
 
 def _remove_budget(context: Context, call: RemoveBudget) -> None:
@@ -267,12 +337,14 @@ def _examples() -> Examples:
         yield Call(org, "release-key", KeyRelease(f"{org}/private", OrgId("cid")))
     yield Call("bob", "withhold-key", KeyRelease("bob/private", OrgId("cid")))
     yield Call("bob", "remove-budget", RemoveBudget("bob/private"))
+    yield Call("bob", "set-person-budget", SetPersonBudget(SetBudget("bob/private", 2_775_657, "1e-05"), "patient_id"))
 
 
 PRIVACY = Contract(
     NAME,
     {
         "set-budget": Method(SetBudget, _set_budget, since=BUDGETS_SINCE),
+        "set-person-budget": Method(SetPersonBudget, _set_person_budget, since=UNITS_SINCE),
         "remove-budget": Method(RemoveBudget, _remove_budget, since=BUDGETS_SINCE),
         "release-key": Method(KeyRelease, _release_key, since=BUDGETS_SINCE),
         "withhold-key": Method(KeyRelease, _withhold_key, since=BUDGETS_SINCE),

@@ -1,5 +1,6 @@
 """Reads privacy budgets, and explains what a job would cost them."""
 
+import json
 import math
 from collections.abc import Iterator
 from itertools import chain, islice
@@ -10,6 +11,7 @@ from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import describe_unit
 from node.ledger.contracts import access, privacy, sharing, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -38,6 +40,7 @@ def read_budgets(state: StateReader, data: str = "", org: str = "") -> list[Ledg
             "delta": float(budget.delta),
             "limit": budget.limit,
             "spent": privacy.spent(state, name),
+            "unit": privacy.unit_of(state, name),
             "charges": _charges(state, name) if data or name.startswith(f"{org}/") else [],
             "uncharged_jobs": [use for used, use in uncharged if used == name],
             "key_holders": key_holders(state, name),
@@ -51,6 +54,7 @@ def read_prior_use(state: StateReader, data: str) -> PriorUse:
     """What a new budget on this data set would meet: its spending, key holders and uncharged jobs."""
     return {
         "spent": privacy.spent(state, data),
+        "unit": privacy.unit_of(state, data),
         "key_holders": key_holders(state, data),
         "uncharged_jobs": [use for used, use in _uncharged(state) if used == data],
     }
@@ -73,17 +77,24 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
         subject = f"{data} has no privacy budget" if data else "a file has no privacy budget"
         return "" if cost is None else f"{NOT_CHARGED}: {subject}."
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
+    unit = privacy.unit_of(state, data)
+    table = "a [privacy] table" if unit is None else f"[privacy] unit = {json.dumps(unit, ensure_ascii=False)}"
     if JobSpec.lenient(job.terms.recipe).is_trees:
         raise OperatorRefusal(
             f"{data} has a privacy budget, but trees cannot be trained with differential privacy. "
-            f"{_propose_again(job, org, 'another model and a [privacy] table')}"
+            f"{_propose_again(job, org, f'another model and {table}')}"
         )
     if cost is None:
         raise OperatorRefusal(
             f"{data} has a privacy budget, but the job does not use differential privacy; "
-            f"{further_jobs(largest_epsilon(remaining, delta))}. {_propose_again(job, org, 'a [privacy] table')}"
+            f"{further_jobs(largest_epsilon(remaining, delta))}. {_propose_again(job, org, table)}"
         )
-    needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}"
+    if job.privacy_unit != unit:
+        raise OperatorRefusal(
+            f"the privacy budget of {data} is per {describe_unit(unit)}, but the job's ε is per "
+            f"{describe_unit(job.privacy_unit)}. {_propose_again(job, org, table if unit else 'no [privacy] unit')}"
+        )
+    needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}" + (f" per {describe_unit(unit)}" if unit else "")
     total = f"the privacy budget of {data} (ε = {epsilon_of(budget.limit, delta):g})"
     if cost > remaining:
         enough = math.ceil(epsilon_of(budget.limit - remaining + cost, delta) * 100) / 100

@@ -35,6 +35,8 @@ key                          value
 ===========================  =================================================
 """
 
+from dataclasses import replace
+
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, sharing
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
@@ -180,6 +182,12 @@ def _examples() -> Examples:
     yield Call("ada", "approve", Approve(job_id, Digest(bytes(32)), 10, (Used("ada/rows", 1, None),)))
     yield Call("bob", "approve", Approve(job_id, Digest(bytes(32)), 10))
     yield Call("ada", "start", Start(job_id))
+    person_budget = privacy.SetPersonBudget(privacy.SetBudget("cid/rows", 1_000, "1e-05"), "patient_id")
+    yield Call("cid", "register", sharing.Register("rows", Digest(bytes(32))), sharing.SHARING)
+    yield Call("cid", "set-person-budget", person_budget, privacy.PRIVACY)
+    per_person = named_terms(replace(options, privacy_unit=person_budget.unit))
+    job_id = yield Call("ada", "propose-job", ProposeJob(JobTerms("visits", "a", orgs, 2, 1, b"{}"), per_person))
+    yield Call("cid", "approve", Approve(job_id, Digest(bytes(32)), 10, (Used("cid/rows", 1, None),)))
     exact = ProposeJob(JobTerms("sum", "a", orgs[:2], 2, 2, b"{}"), named_terms(exact_options(2)))
     job_id, zero = (yield Call("ada", "propose-job", exact)), Digest(bytes(32))
     for method, payload in (

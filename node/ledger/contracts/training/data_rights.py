@@ -13,7 +13,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Context, Refusal, Rejected
-from node.ledger.contracts.training.store import aggregation_of, emit
+from node.ledger.contracts.training.store import aggregation_of, emit, options_of
 from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
 from node.ledger.state import Readable
 
@@ -64,7 +64,8 @@ def charge_budgets(context: Context, id_: Digest, used: tuple[Used, ...]) -> Non
         refusal = None if dataset.basis is None else privacy.why_key_withheld(context.ledger, dataset.data, context.org)
         if refusal and not access.store.counts(context.other(access.NAME), dataset.data, context.org).fetches:
             raise Rejected(*refusal)
-    privacy.charge(context, [dataset.data for dataset in used], id_, aggregation_of(context, id_).privacy_cost)
+    unit = options_of(context, id_).privacy_unit if context.protocol >= privacy.UNITS_SINCE else None
+    privacy.charge(context, [dataset.data for dataset in used], id_, aggregation_of(context, id_).privacy_cost, unit)
 
 
 def refund_budgets(context: Context, id_: Digest, job: Job) -> None:

@@ -111,6 +111,11 @@ class JobView:
         return self.options.exact
 
     @property
+    def privacy_unit(self) -> str | None:
+        """What identifies the persons that `privacy_cost` is for, and that approvals count. None for rows."""
+        return self.options.privacy_unit
+
+    @property
     def study(self) -> Digest | None:
         """The study of which the job is a query."""
         return self.options.study

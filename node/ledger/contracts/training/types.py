@@ -140,6 +140,7 @@ class Approve:
     data: Digest
     """The salted digest of the data file, or the Merkle root of a registered data set."""
     rows: int
+    """The number of training rows or, if the job has a privacy unit, of persons."""
     used: tuple[Used, ...] = ()
     """The registered data sets, sorted by name and version; empty if the rows are from a file."""
 

@@ -35,7 +35,7 @@ def test_a_job_has_the_proposed_options(options):
 
 def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
-    options = replace(options, exact=True, study=bytes(32))
+    options = replace(options, exact=True, study=bytes(32), privacy_unit="id")
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "aggregation": f"0101{0:016x}{32:016x}{10**9:016x}{0:016x}",
@@ -44,6 +44,7 @@ def test_the_encoding_of_each_term_is_fixed():
         "leaf_values_max": f"{512:016x}",
         "patience": f"01{2:016x}",
         "privacy_cost": f"01{5:016x}",
+        "privacy_unit": f"01{2:08x}{b'id'.hex()}",
         "start_with": f"01{3:016x}",
         "study": f"01{0:064x}",
     }
