@@ -1,0 +1,77 @@
+"""Runs the detector of missing-value codes on a job's rows."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from statistics import NormalDist
+from typing import Final
+
+import numpy as np
+
+from node.learning.data.survival import times_and_events
+from node.learning.data.table import Floats, Rows, untransformed
+from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.preprocessing import Preprocessing, Standardization
+from node.learning.spec.recipe import Recipe
+from node.tables import SuspectedCode, find_missing_codes, parse_read_as
+
+FEW_VALUES: Final = 100
+"""A column with fewer values is also compared with the model's training distribution."""
+_REFERENCE_VALUES: Final = 1000
+_SIGNIFICANT_DIGITS: Final = 12
+
+
+def suspected_codes(recipe: Recipe, rows: Rows) -> list[SuspectedCode]:
+    """Return the codes in the numeric inputs and the label that are neither declared nor confirmed as real."""
+    read_as = parse_read_as(rows.read_as)
+    return [
+        code
+        for name, values in _raw_columns(recipe, rows)
+        for code in find_missing_codes(name, values, real=read_as.real_in(name))
+    ]
+
+
+def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedCode]:
+    """Like `suspected_codes`, but also for a file with too few rows for a code to stand out among them."""
+    recipe, read_as = preprocessing.recipe, parse_read_as(rows.read_as)
+    declared, codes = {column.name: column for column in recipe.numeric}, []
+    for name, values in _raw_columns(recipe, rows):
+        real = read_as.real_in(name)
+        suspects = {code.value: code for code in find_missing_codes(name, values, real=real)}
+        if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES:
+            reference = _reference_sample(declared[name], preprocessing.numeric[name])
+            for code in find_missing_codes(name, np.concatenate([values, reference]), real=real):
+                if count := int(np.count_nonzero(values == code.value)):
+                    suspects.setdefault(code.value, replace(code, rows=count))
+        codes += [suspects[value] for value in sorted(suspects)]
+    return codes
+
+
+def _raw_columns(recipe: Recipe, rows: Rows) -> Iterator[tuple[str, Floats]]:
+    """Yield each numeric column as the file has it. A program's `load_data` parses its own."""
+    if rows.examples is not None:
+        return
+    for column in recipe.columns:
+        if isinstance(column, Numeric) and column.name in rows.numeric:
+            yield column.name, _raw_values(column, rows.numeric[column.name])
+    if rows.labels is not None and isinstance(recipe.label, Numeric):
+        yield recipe.label.name, _raw_values(recipe.label, rows.labels)
+    elif rows.labels is not None and isinstance(recipe.label, Survival):
+        yield recipe.label.name, times_and_events(rows.labels)[0]
+
+
+def _raw_values(column: Numeric, values: Floats) -> Floats:
+    """Undo the transform, and its rounding error, which would turn 999 into 998.9999999999998."""
+    if column.transform == "none":
+        return values
+    raw = untransformed(column, values)
+    digits = np.ceil(np.log10(np.maximum(np.abs(raw), 1)))
+    scale = 10.0 ** np.maximum(_SIGNIFICANT_DIGITS - digits, 0)
+    rounded: Floats = np.rint(raw * scale) / scale
+    return rounded
+
+
+def _reference_sample(column: Numeric, scaling: Standardization) -> Floats:
+    """Stand in for the training rows, of which a model keeps only the mean and the scale."""
+    normal = NormalDist(scaling.mean, scaling.scale)
+    with np.errstate(over="ignore"):
+        return untransformed(column, np.array(normal.quantiles(_REFERENCE_VALUES + 1)))
