@@ -58,9 +58,9 @@ def check(
     """Test a job file by training on your data only.
 
     Reports the metrics, what a federated run would share, and what could keep other members from joining. A quarter of
-    the rows is held out for evaluation, by group if `held_out` names a column; with `held_out.latest`, the latest
-    fifth is. A Flower app or a script splits the data itself. A private job is trained with and without noise. Nothing
-    leaves this machine.
+    the rows is held out for evaluation, by group if `held_out` or the privacy `unit` names one; with
+    `held_out.latest`, the latest fifth is. A Flower app or a script splits the data itself. A private job is trained
+    with and without noise. Nothing leaves this machine.
 
     Example: lepton job check job.toml --data rows.csv
     """
@@ -231,6 +231,10 @@ def _update_row(trial: "Trial", secure: bool | Literal["auto"]) -> tuple[str, st
 
 def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
     """What is shared before training. Trees allow hundreds of categories per column, so they are only counted."""
+    # Imported lazily: it slows down the start of every command.
+    from node.learning.spec.privacy import counted_noun
+
+    count = "row count" if trial.privacy_unit is None else f"number of {counted_noun(trial.privacy_unit)}"
     statistics = trial.told
     numeric = [("participants", f"approximate statistics of: {', '.join(statistics.numeric)}")]
     present = [
@@ -240,7 +244,7 @@ def _shared_rows(trial: "Trial") -> list[tuple[str, str]]:
         counts = ", ".join(f"{len(names):,} in {name}" for name, names in statistics.categories.items() if names)
         present = [f"which of the job's categories you have: {counts}"]
     return [
-        ("all members", f"your row count ({trial.rows:,}) and a salted hash of your data"),
+        ("all members", f"your {count} ({trial.rows:,}) and a salted hash of your data"),
         *(numeric if statistics.numeric else ()),
         *(("participants", line) for line in present),
         *(

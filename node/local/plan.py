@@ -20,7 +20,7 @@ from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import GROUP_IDS, Program, Recipe
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names
@@ -248,7 +248,8 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
 
 def _with_test_mask(table: pa.Table, scenario: Scenario, file: str, seed: int) -> pa.Table:
     """Mark the test rows if the job splits by group or time, so that all members that share the file agree on them."""
-    held_out = scenario.spec.recipe.held_out
+    unit = scenario.settings.get("privacy", {}).get("unit")
+    held_out = unit if unit not in (None, GROUP_IDS) else scenario.spec.recipe.held_out
     if isinstance(held_out, bool):
         return table
     return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed)))

@@ -159,9 +159,9 @@ class Batches(_Reader):
             return next(self.epoch(self._training.epochs))[1]
         return next(self._finish(self._split(self._features.in_order(self._training.batch_rows or self.rows))))[1]
 
-    def chunks(self, number: int, rows_max: int) -> Iterator[torch.Tensor]:
+    def chunks(self, number: int, rows_max: int, order: torch.Tensor | None = None) -> Iterator[torch.Tensor]:
         """Yield the row indices of a private job's epoch: every row exactly once, in chunks of up to `rows_max`."""
-        return self._with_progress(number, torch.split(torch.arange(self.rows), rows_max))
+        return self._with_progress(number, torch.split(torch.arange(self.rows) if order is None else order, rows_max))
 
     def take(self, indices: torch.Tensor) -> Batch:
         """Read these rows for training."""

@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.learning.data.persons import with_persons
 from node.learning.data.split import split_groups
 from node.learning.data.table import Mask, Rows
 from node.learning.spec.recipe import Latest, Recipe
@@ -26,6 +27,7 @@ HOLDOUT_DIVISOR: Final = 5
 HASHED_CELLS: Final = 1 << 17
 """How many cells to convert to text at once."""
 HASHED_ROWS_MIN: Final = 1024
+_SEPARATOR: Final = "\x1f"
 
 Hashes = np.ndarray[tuple[int], np.dtype[np.uint64]]
 
@@ -34,8 +36,9 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
     """Return (training rows, held-out rows). The latter is None if the recipe doesn't set `held_out`.
 
     In a private job, held-out rows stay among the training rows with weight 0. The row count and the duration of a
-    round then reveal nothing about the split.
+    round then reveal nothing about the split. If the job has a privacy unit, both parts have their `persons`.
     """
+    rows = with_persons(recipe, rows, data)
     if not recipe.held_out:
         return rows, None
     is_held_out = held_out_mask(recipe, rows, data, split_key)
@@ -90,6 +93,11 @@ def tuning_mask(recipe: Recipe, rows: Rows, data: Path, groups: Hashes, is_train
 
 def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Hashes:
     """Return a keyed hash of each row. It is equal for rows that a split must keep together. Raises `LearnerError`."""
+    if (persons := with_persons(recipe, rows, data).persons) is not None:
+        # The same bytes as in other jobs that split by this column or function, so that they hold out the same persons.
+        prefix = _SEPARATOR if rows.examples is None else ""
+        hashes = [_hash((prefix + id_).encode(), split_key) for id_ in persons.dictionary.to_pylist()]
+        return np.array(hashes, np.uint64)[persons.indices.to_numpy()]
     if rows.examples is not None:
         return np.array([_hash(group, split_key) for group in rows.examples.group_ids()], np.uint64)
     return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None, rows)
@@ -165,7 +173,7 @@ def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
     columns = [pc.if_else(pc.equal(column, ""), pa.scalar(None, pa.string()), column) for column in columns]
     # Arrow drops rows in which every value is null, so start each row with an empty string.
     start = pa.array([""] * len(cells), pa.string())
-    joined = pc.binary_join_element_wise(start, *columns, "\x1f", null_handling="skip")
+    joined = pc.binary_join_element_wise(start, *columns, _SEPARATOR, null_handling="skip")
     texts: list[str] = joined.to_pylist()
     return texts
 

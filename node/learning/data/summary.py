@@ -10,6 +10,7 @@ from node.learning.data.additions import notes_on_additions
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
+from node.learning.data.persons import notes_on_unit, published_count, with_persons
 from node.learning.data.ranges import outside_recipe
 from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
@@ -38,9 +39,11 @@ def summarize(
         parts, all_rows = all_rows.by_column(rows), all_rows.resident
     else:
         check_classes(all_rows, is_strict=True)
+        all_rows = with_persons(recipe, all_rows, data)
         rows, held_out = split_holdout(recipe, all_rows, data, split_key)
         parts = [(recipe, rows)]
     notes = [*all_rows.notes, *notes_on_additions(recipe, rows), *waived_protections(recipe)]
+    notes += notes_on_unit(recipe, all_rows, data)
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append(
             "no examples are held out, so you cannot evaluate the job's models: give the program an evaluation"
@@ -75,7 +78,7 @@ def summarize(
     return (
         {
             "kind": "done",
-            "rows": rows.count,
+            "rows": published_count(rows),
             "notes": notes,
             "reading": all_rows.reading,
             "outside": outside,

@@ -35,6 +35,7 @@ from node.tables import (
     open_rows,
     parse_read_as,
     plain,
+    to_canonical_type,
     typed,
     with_categories,
 )
@@ -82,6 +83,8 @@ class Rows:
     """The hints that the file was read with. Any further pass over it needs the same."""
     kept: Mask | None = None
     """Which of the file's rows these are, if some were excluded because their label is missing."""
+    persons: pa.DictionaryArray | None = None
+    """The id of each row's person, once `persons.with_persons` has read them for a job with a privacy unit."""
 
     @property
     def unlabelled(self) -> int:
@@ -110,6 +113,7 @@ class Rows:
             examples=None if self.examples is None else self.examples[selection],
             undeclared=self.undeclared,
             read_as=self.read_as,
+            persons=None if self.persons is None else self.persons.take(selection),
         )
 
 
@@ -137,17 +141,20 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
     return collect_rows(recipe, path, opened, labelled=labelled, read_as=read_as)
 
 
-def read_texts(path: Path, column: str, rows: Rows) -> pa.Array:
-    """Read a column as text, such as an id, for the `rows` that came from this file. Missing values are null.
+def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumbers]:
+    """Read a column of ids without converting it, for the `rows` that came from this file, with their row numbers.
 
     Raises `LearnerError`.
     """
     opened = _open(path, rows.read_as, columns=[column], texts={column: ()}, only=True)
     if column not in opened.names:
         raise LearnerError(f"{path.name} is missing the column {column}, which the recipe requires.")
-    texts = as_text(plain(joined(checked_batches(path, opened.batches))[0][column].combine_chunks()))
-    texts = _normalize_cells(pa.chunked_array([texts]))
-    return texts if rows.kept is None else texts.filter(pa.array(rows.kept))
+    table, numbers = joined(checked_batches(path, opened.batches))
+    if len(numbers) != rows.count + rows.unlabelled:
+        raise LearnerError(f"{path.name} changed while it was read. Use a copy that nothing writes to.")
+    if rows.kept is not None:
+        table, numbers = select_rows(table, numbers, rows.kept)
+    return to_canonical_type(table[column].combine_chunks()), numbers
 
 
 def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from node.base.types import OrgId
+from node.learning.data.datasets import Indices
 from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
 from node.learning.data.holdout import split_holdout
@@ -57,6 +58,7 @@ def train_rounds(
     rounds: int,
     weights: Floats | None = None,
     *,
+    persons: Indices | None = None,
     add_noise: bool = True,
     secret_seeds: bool = False,
     on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
@@ -75,6 +77,7 @@ def train_rounds(
             training_round=training_round,
             stream="alone",
             progress=lambda _line: None,
+            persons=persons,
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
             is_alone=True,

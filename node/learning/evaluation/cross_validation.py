@@ -10,6 +10,7 @@ from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.data.holdout import held_out_mask
+from node.learning.data.persons import person_indices, with_persons
 from node.learning.data.table import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.tree_baseline import train_trees
@@ -40,7 +41,10 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     strata = np.zeros(rows.count) if rows.labels is None else rows.labels
     if isinstance(recipe.label, Survival):
         strata = np.copysign(1.0, strata)
-    row_folds = _folds(strata, folds, is_number=isinstance(recipe.label, Numeric))
+    if (persons := person_indices(rows := with_persons(recipe, rows, data))) is None:
+        row_folds = _folds(strata, folds, is_number=isinstance(recipe.label, Numeric))
+    else:
+        row_folds = _folds(np.zeros(persons.max() + 1), folds, is_number=True)[persons]
     train_rows, test_rows = (
         rows.part(np.flatnonzero(mask).tolist()) for mask in (row_folds != fold, row_folds == fold)
     )
@@ -56,7 +60,16 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
     preprocessing, parameters = prepare_from(recipe, scaling, start)
     features, labels, weights = training_data(preprocessing, train_rows)
-    *_, parameters = train_rounds(preprocessing, parameters, features, labels, rounds, weights, secret_seeds=True)
+    *_, parameters = train_rounds(
+        preprocessing,
+        parameters,
+        features,
+        labels,
+        rounds,
+        weights,
+        persons=person_indices(train_rows),
+        secret_seeds=True,
+    )
     return evaluate_rows(preprocessing, parameters, test_rows, secret_seeds=needs_secret_seeds(recipe))
 
 

@@ -7,6 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,7 @@ from node.learning.data.additions import max_growth
 from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.holdout import group_hashes, local_test_mask, tuning_mask
+from node.learning.data.persons import person_indices, with_persons
 from node.learning.data.split import split_groups, split_rows
 from node.learning.data.summary import summarize
 from node.learning.data.survival import times_and_events
@@ -65,7 +67,7 @@ class Trial:
     """The result of a dry run."""
 
     rows: int
-    """The row count that the ledger would record."""
+    """The count that the ledger would record: of rows or, with a privacy unit, of persons."""
     trained_on: int
     held_out: Evaluation
     """Metrics on the rows that the dry run held out."""
@@ -93,6 +95,8 @@ class Trial:
     """Describes the device that it trained on."""
     boosted: Boosted | None = None
     """Set for trees."""
+    privacy_unit: str | None = None
+    """The job's privacy unit, which says what `rows` counts."""
 
     @property
     def auc_error(self) -> float | None:
@@ -125,6 +129,7 @@ def try_job(
     torch.set_num_threads(1)
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     rows = read_rows(recipe, data, labelled=True, read_as=read_as)
+    rows = with_persons(recipe, rows, data)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows)
     check_private_program(recipe, rows)
     train_rows, test_rows = map(rows.part, _split(recipe, rows, data))
@@ -138,8 +143,8 @@ def try_job(
         evaluate_rows(preprocessing, initial, test_rows)
     parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
     failures: list[FailedRows] = []
-    models = train_rounds(preprocessing, parameters, features, labels, rounds, weights, on_failed_rows=failures.append)
-    for number, trained in enumerate(models, 1):
+    train = partial(train_rounds, preprocessing, initial, features, labels, rounds, persons=person_indices(train_rows))
+    for number, trained in enumerate(train(weights, on_failed_rows=failures.append), 1):
         if failures and failures[-1].count == failures[-1].rows:
             raise LearnerError(str(failures[-1]))
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
@@ -156,9 +161,7 @@ def try_job(
     precision = tuple(worst.values())
     without_noise = None
     if recipe.privacy is not None:
-        (noiseless,) = deque(
-            train_rounds(preprocessing, initial, features, labels, rounds, weights, add_noise=False), 1
-        )
+        (noiseless,) = deque(train(weights, add_noise=False), 1)
         without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
     notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
     notes += unsaved_buffer_notes(preprocessing)
@@ -183,6 +186,7 @@ def try_job(
         values_per_participant=max_growth(recipe),
         class_rows=_class_rows(recipe, test_rows),
         device=describe_device(has_own_loop=recipe.has_own_loop),
+        privacy_unit=recipe.privacy_unit,
     )
 
 
@@ -223,13 +227,15 @@ def _try_trees(
 def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[list[int], list[int]]:
     """Return the positions of the training rows and of the test rows.
 
-    Holds out rows by group or time if the job does, or else a quarter of each class. Events and censored rows count as
-    classes.
+    Holds out rows by person, group or time if the job does, or else a quarter of each class. Events and censored rows
+    count as classes.
     """
     if rows.examples is not None and (own := rows.examples.own_split()) is not None:
         return np.flatnonzero(~own).tolist(), np.flatnonzero(own).tolist()
     is_test = None
-    if not isinstance(recipe.held_out, bool):
+    if (persons := person_indices(rows)) is not None:
+        is_test = split_groups(persons.tolist())
+    elif not isinstance(recipe.held_out, bool):
         is_test = local_test_mask(data, recipe.held_out, rows=rows)
     elif rows.examples is not None and rows.examples.groups is not None:
         is_test = split_groups(list(rows.examples.group_ids()))

@@ -16,6 +16,7 @@ import numpy as np
 
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
+from node.learning.data.persons import published_count, with_persons
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import Floats, Mask, Rows
@@ -77,8 +78,8 @@ def report_on(
         require_ranges(outside_model(preprocessing, rows), accepted)
         if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
-            if isinstance(recipe.held_out, str):
-                notes.append(f"could not group the rows by {recipe.held_out}: standard errors assume independent rows")
+            if isinstance(column := recipe.privacy_unit or recipe.held_out, str):
+                notes.append(f"could not group the rows by {column}: standard errors assume independent rows")
     else:
         is_held_out = validation_mask(recipe, rows, data, split)
         groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))[is_held_out]
@@ -88,9 +89,10 @@ def report_on(
 
 def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> Mask:
     """Return a mask of the job's validation rows. Raises `LearnerError` if there are none, or they have changed."""
+    rows = with_persons(recipe, rows, data)
     is_held_out = held_out_mask(recipe, rows, data, bytes.fromhex(split.key))
     count = int(is_held_out.sum())
-    approved = rows.count if recipe.privacy is not None else rows.count - count
+    approved = published_count(rows) if recipe.privacy is not None else rows.count - count
     if approved != split.approved_rows or split.validation_rows not in (None, count):
         raise LearnerError(
             "Cannot reproduce the job's validation rows: the split has different row counts than during the job. "
@@ -154,9 +156,7 @@ def selection_in(recipe: Recipe) -> Selection:
 
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
     """The groups of a file's rows, if the job has groups and the file identifies them."""
-    if rows.examples is not None:
-        return group_hashes(recipe, rows, data, b"")
-    if not isinstance(recipe.held_out, str):
+    if rows.examples is None and not isinstance(recipe.privacy_unit or recipe.held_out, str):
         return None
     try:
         return group_hashes(recipe, rows, data, b"")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any, Final
 
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import GROUP_IDS, Program, Recipe
 
 HOOK_PARAMETERS: Final = {
     "collate": ("examples",),
@@ -23,7 +23,7 @@ def is_helper(recipe: Recipe, name: str, function: Callable[..., Any]) -> bool:
     """Whether Lepton must leave the function alone, because the program uses it itself or it takes other arguments."""
     program = recipe.model
     assert isinstance(program, Program)
-    if name not in HOOK_PARAMETERS or recipe.selected_metric is not None:
+    if name not in HOOK_PARAMETERS or recipe.selected_metric is not None or name == recipe.privacy_unit == GROUP_IDS:
         return False
     return not _fits(name, function) or (program.sha256 is None and name in _used_globals(program.source))
 

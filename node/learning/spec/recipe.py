@@ -469,6 +469,8 @@ class Recipe(StrictModel):
                 f'privacy: unit = "{GROUP_IDS}" means the function of a program with load_data; name the id column '
                 f"instead, and rename it if it is called {GROUP_IDS}"
             )
+        if unit == GROUP_IDS and self.is_version_1:
+            raise ValueError(f"privacy: a program with start version 1 has no {GROUP_IDS}; propose it as a new job")
         if self.unit_column is not None and unit in (self.label_name, self.weight, *(c.name for c in self.columns)):
             raise ValueError(f"privacy: the unit {unit} cannot also be an input, the label or the weight")
         if isinstance(self.held_out, str) and self.held_out != self.unit_column:

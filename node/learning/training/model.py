@@ -17,7 +17,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from node.learning.data.batches import Batches, inputs_by_row, inputs_in_order
 from node.learning.data.collation import tensors_in
-from node.learning.data.datasets import Examples
+from node.learning.data.datasets import Examples, Indices
 from node.learning.data.features import Features, LazyFeatures
 from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.program.devices import place
@@ -140,6 +140,7 @@ def train(
     training_round: int,
     stream: str,
     progress: Callable[[str], None],
+    persons: Indices | None = None,
     add_noise: bool = True,
     rank: Rank | None = None,
     secret: str | None = None,
@@ -157,6 +158,7 @@ def train(
         training_round: The round number, starting at 1.
         stream: The member's name. It seeds the shuffle, along with the data, the recipe's seed and the round.
         progress: Called with a progress line at least once per epoch.
+        persons: From `person_indices`. Required if the job has a privacy `unit`.
         add_noise: False omits a private job's noise, for local previews.
         rank: This process's place among several that train together. See `why_one_process`.
         secret: From `round_secret`, and the same on all ranks. It makes the shuffle and all other randomness
@@ -174,7 +176,7 @@ def train(
     if recipe.privacy is not None:
         network = load(preprocessing, base)
         batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
-        return _train_private(preprocessing, base, network, batches, training_round, add_noise, on_failed_rows)
+        return _train_private(preprocessing, base, network, batches, persons, training_round, add_noise, on_failed_rows)
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}{secret or ''}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
@@ -219,6 +221,7 @@ def _train_private(
     base: bytes,
     network: nn.Module,
     batches: Batches,
+    persons: Indices | None,
     training_round: int,
     add_noise: bool,
     on_failed_rows: Callable[[FailedRows], None],
@@ -230,7 +233,7 @@ def _train_private(
     with nullcontext() if instance is None else instance.training(), training_mode(network, recipe):
         loss_of, step = loss_function(recipe), stepper(recipe, network, masters, training_round)
         loss, failed = train_privately(
-            recipe, network, batches, loss_of, step, training_round=training_round, add_noise=add_noise
+            recipe, network, batches, loss_of, step, training_round=training_round, persons=persons, add_noise=add_noise
         )
         parameters = with_base_buffers(preprocessing, dump(preprocessing, network, masters), base)
     if failed is not None:

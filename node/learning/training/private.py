@@ -1,11 +1,11 @@
 """Differentially private training: full-batch gradient descent with per-example clipping and Gaussian noise.
 
 This is DP-SGD (Abadi et al. 2016) at sampling rate 1. The rows influence the model only through `_noisy_gradient`, and
-no row can make it fail.
+no row can make it fail. With a `unit`, a person's mean gradient takes the place of a row's (McMahan et al. 2018).
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 import numpy as np
@@ -13,12 +13,14 @@ import torch
 from torch import nn
 
 from node.learning.data.batches import Batches
+from node.learning.data.datasets import Indices
 from node.learning.data.holdout import HOLDOUT_DIVISOR
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients, FailedRows
+from node.learning.training.private_persons import PersonGroups
 from node.ml.accounting import noise_multiplier
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError
@@ -36,28 +38,32 @@ def train_privately(
     step: Callable[[], None],
     *,
     training_round: int,
+    persons: Indices | None = None,
     add_noise: bool = True,
 ) -> tuple[float, FailedRows | None]:
     """Take one noisy step per epoch. Return the last epoch's loss and the failed rows, which must stay on this member.
 
-    `batches` holds all the rows that the ledger counts, and held-out rows have weight 0. `step` applies and clears the
-    parameters' gradients. Only local previews may turn off `add_noise`. Raises `LearnerError`.
+    `batches` holds all the rows that the ledger's count covers, and held-out rows have weight 0. `step` applies and
+    clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each row's person. Only
+    local previews may turn off `add_noise`. Raises `LearnerError`.
     """
     privacy, epochs = recipe.privacy, recipe.training.epochs
     assert privacy is not None, "the job is private"
+    assert (persons is None) == (privacy.unit is None), "the rows have persons if and only if the job has a unit"
     if not 1 <= training_round <= privacy.rounds:
         raise LearnerError(
             f"Refusing to train round {training_round}: the job's privacy guarantee covers rounds 1 to "
             f"{privacy.rounds}. Propose a new job for more rounds."
         )
     deviation = privacy.max_grad_norm * noise_multiplier(privacy.cost, privacy.rounds * epochs) if add_noise else 0.0
-    # The actual number of training rows depends on the data, so divide by its expectation.
-    divisor = batches.rows * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
+    groups = None if persons is None else PersonGroups(persons)
+    # The actual number of training rows or persons depends on the data, so divide by its expectation.
+    divisor = (batches.rows if groups is None else groups.count) * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
     examples = ExampleGradients(recipe, network, batches, loss_of)
     seed_secretly()
     loss = 0.0
     for epoch in range(1, epochs + 1):
-        gradient, loss = _noisy_gradient(recipe, examples, batches, epoch, deviation)
+        gradient, loss = _noisy_gradient(recipe, examples, batches, groups, epoch, deviation)
         for value, part in zip(examples.parameters, examples.split(gradient / divisor), strict=True):
             value.grad = part.to(value.dtype).to(value.device).view_as(value)
         step()
@@ -65,17 +71,29 @@ def train_privately(
 
 
 def _noisy_gradient(
-    recipe: Recipe, examples: ExampleGradients, batches: Batches, epoch: int, deviation: float
+    recipe: Recipe,
+    examples: ExampleGradients,
+    batches: Batches,
+    groups: PersonGroups | None,
+    epoch: int,
+    deviation: float,
 ) -> tuple[torch.Tensor, float]:
-    """Return the sum of all examples' clipped gradients plus noise, and the mean loss."""
+    """Return the sum of all examples' or persons' clipped gradients plus noise, and the mean loss."""
     assert recipe.privacy is not None, "the job is private"
     chunk_rows = min(recipe.training.batch_rows or CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // examples.length))
     total = deviation * gaussian_noise(examples.length).to(examples.device)
     total_loss = 0.0
-    for rows in batches.chunks(epoch, chunk_rows):
-        gradients, losses = examples.compute(rows)
+
+    def row_gradients(chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:
+        nonlocal total_loss
+        for rows in chunks:
+            gradients, losses = examples.compute(rows)
+            total_loss += losses.sum().item()
+            yield gradients
+
+    chunks = row_gradients(batches.chunks(epoch, chunk_rows, None if groups is None else groups.order))
+    for gradients in chunks if groups is None else groups.means(chunks):
         total += clipped_sum(gradients, recipe.privacy.max_grad_norm)
-        total_loss += losses.sum().item()
     return total, total_loss / batches.rows
 
 

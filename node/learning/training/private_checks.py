@@ -17,13 +17,14 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from node.learning.data.batches import Batches
 from node.learning.data.collation import tensors_in
+from node.learning.data.persons import NO_GROUP_IDS
 from node.learning.data.table import Rows
 from node.learning.program.devices import place
 from node.learning.program.loader import ProgramError, format_names, program_function
 from node.learning.program.modes import training_mode
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import width_of
-from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe import GROUP_IDS, Recipe
 from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients
 
@@ -48,6 +49,8 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
     for name, reason in _FUNCTIONS_REJECTED.items():
         if program_function(recipe, name) is not None:
             raise _incompatible(f"it defines `{name}`, and {reason}. Remove the function")
+    if recipe.privacy_unit == GROUP_IDS and program_function(recipe, GROUP_IDS) is None:
+        raise ProgramError(NO_GROUP_IDS)
     with training_mode(place(network), recipe):
         _require_supported_layers(network)
         if (batches := _probe_batches(recipe, rows, next(network.parameters()).device)) is None:

@@ -18,10 +18,11 @@ from typing import Any, Final
 
 import torch
 
-from node.learning.data.datasets import PARTITION_VARIABLE
+from node.learning.data.datasets import PARTITION_VARIABLE, Indices
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
+from node.learning.data.persons import person_indices
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
@@ -71,6 +72,7 @@ class _Dataset:
     weights: Floats | None
     held_out: Rows | None
     """The evaluation rows, or None if the recipe holds out none."""
+    persons: Indices | None
 
 
 class Worker:
@@ -205,6 +207,7 @@ class Worker:
             training_round=header["training_round"],
             stream=header["org"],
             progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
+            persons=dataset.persons,
             rank=rank,
             secret=header["secret"],
             is_alone=header.get("partition") == "0/1",
@@ -268,7 +271,9 @@ class Worker:
                 preprocessing.recipe, self._load(preprocessing.recipe, data), data, split_key
             )
             self._loaded = None
-            self._dataset = _Dataset(key, preprocessing, *training_data(preprocessing, rows), held_out)
+            self._dataset = _Dataset(
+                key, preprocessing, *training_data(preprocessing, rows), held_out, person_indices(rows)
+            )
         return self._dataset
 
     def _tree_rows(self, header: dict[str, Any], preprocessing_json: bytes) -> TreeRows:

@@ -11,7 +11,7 @@ from node.learning.data import streaming
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
-from node.learning.data.table import read_rows, read_texts
+from node.learning.data.table import read_cells, read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.spec.job import JobSpec
 from node.ml.ports import LearnerError
@@ -81,7 +81,7 @@ def test_unlabelled_rows_are_excluded_and_counted(tmp_path, kind, suffix):
     assert rows.codes["town"].tolist() == expected.codes["town"].tolist()
     assert (rows.count, rows.unlabelled, expected.unlabelled) == (223, 177, 0)
     assert rows.notes[0].startswith("excluded 177 of 400 rows, in which the ")
-    assert read_texts(path, "person", rows).to_pylist() == [f"{row // 3:04}" for row in np.flatnonzero(IS_LABELLED)]
+    assert read_cells(path, "person", rows)[0].to_pylist() == [f"{row // 3:04}" for row in np.flatnonzero(IS_LABELLED)]
 
 
 @pytest.mark.parametrize("held_out", [True, "person", {"latest": "visit"}])

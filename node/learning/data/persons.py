@@ -1,0 +1,131 @@
+"""Identifies the person of each row, for a private job with a `unit`.
+
+A row's person depends only on its own id, so no row can change how the others are grouped. Errors and notes name rows,
+never ids.
+"""
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+
+from node.learning.data.datasets import Examples, Indices
+from node.learning.data.table import Rows, read_cells
+from node.learning.program.loader import ProgramError
+from node.learning.spec.recipe import GROUP_IDS, Recipe
+from node.ml.ports import LearnerError
+from node.tables import TableError, as_text, file_source, find_person_column, is_na, parse_read_as, plain
+from node.tables.normalization import normalize_text
+
+NO_GROUP_IDS: Final = (
+    f'The job has unit = "{GROUP_IDS}", so its program must define {GROUP_IDS}(data, config), which returns the id of '
+    "each example's person."
+)
+_EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): 2**53}
+"""From here on, neighbouring integers share one value, which would merge persons."""
+_EXPONENT_FORM_MAX: Final = 10**11
+"""R writes the id 100000 as 1e+05. From here on, Excel uses that form too, and drops digits."""
+_EXPONENT_FORM: Final = re.compile(r"-?[0-9](\.[0-9]+)?[eE]\+[0-9]{1,3}")
+_WHOLE_NUMBER: Final = re.compile(r"(-?[0-9]+)\.0+")
+_MISSING: Final = "the id is missing, so the row's person is unknown; fill it in, or remove the row"
+_ROUNDED: Final = "the id is a floating-point number that may have lost digits; export the ids as integers or text"
+
+
+def with_persons(recipe: Recipe, rows: Rows, path: Path) -> Rows:
+    """Set `persons` if the job has a unit. `rows` are all that were read from `path`. Raises `LearnerError`."""
+    if recipe.privacy_unit is None or rows.persons is not None:
+        return rows
+    if rows.examples is not None:
+        cells, numbers, source = _group_ids(rows.examples), rows.examples.indices + 1, f"{GROUP_IDS}, example"
+    else:
+        (cells, numbers), source = read_cells(path, recipe.privacy_unit, rows), f"column {recipe.privacy_unit}, row"
+    persons = _persons(cells, lambda index: f"{source} {numbers[index]}")
+    notes = [
+        f"{source}s {numbers[first]} and {numbers[second]}: the ids differ only in case or leading zeros, and count as "
+        "two persons; if they are one, write them alike, or ε does not cover that person"
+        for first, second in _similar_rows(persons)
+    ]
+    return replace(rows, persons=persons, notes=(*rows.notes, *notes))
+
+
+def person_indices(rows: Rows) -> Indices | None:
+    """For each row, a number that identifies its person. None unless `with_persons` has set them."""
+    return None if rows.persons is None else rows.persons.indices.to_numpy().astype(np.int64)
+
+
+def published_count(rows: Rows) -> int:
+    """What an approval publishes about these training rows: the number of persons if they are set, or else of rows."""
+    indices = person_indices(rows)
+    return rows.count if indices is None else len(np.unique(indices))
+
+
+def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
+    """Warn if a private job protects rows, although the data has several for each person. Raises `LearnerError`."""
+    if recipe.privacy is None or recipe.privacy_unit is not None:
+        return []
+    if rows.examples is not None:
+        unit, source, count, persons = GROUP_IDS, GROUP_IDS, rows.count, len(set(rows.examples.group_ids()))
+    else:
+        try:
+            column = find_person_column(file_source(path), parse_read_as(rows.read_as))
+        except TableError as error:
+            raise LearnerError(f"{error}.") from error
+        if column is None:
+            return []
+        unit, source, count, persons = column.name, f"column {column.name}", column.rows, column.persons
+    return [
+        f"WARNING: this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} "
+        f"rows; to protect persons, the job needs unit = {json.dumps(unit, ensure_ascii=False)} in [privacy]"
+    ] * (persons < count)
+
+
+def _group_ids(examples: Examples) -> pa.Array:
+    if examples.groups is None:
+        raise ProgramError(NO_GROUP_IDS)
+    return pa.array([id_.decode(errors="backslashreplace") for id_ in examples.group_ids()], pa.string())
+
+
+def _persons(cells: pa.Array, place_of: Callable[[int], str]) -> pa.DictionaryArray:
+    """Return each row's canonical id. `place_of` says where the row at an index is."""
+    if pa.types.is_nested(cells.type):
+        raise LearnerError(f"Invalid id in {place_of(0)}: it has type {cells.type}, but must be a number or text.")
+    exact_max = _EXACT_MAX.get(cells.type, 0)
+    cells = as_text(cells) if pa.types.is_temporal(cells.type) else plain(cells)
+    cells = normalize_text(cells) if pa.types.is_string(cells.type) else cells
+    encoded, ids = cells.dictionary_encode(null_encoding="encode"), []
+    for code, value in enumerate(encoded.dictionary.to_pylist()):
+        try:
+            ids.append(_canonical(value, exact_max))
+        except ValueError as error:
+            raise LearnerError(f"Invalid id in {place_of(encoded.indices.index(code).as_py())}: {error}.") from error
+    return pa.array(ids, pa.string()).dictionary_encode().take(encoded.indices)
+
+
+def _canonical(value: Any, exact_max: int) -> str:
+    """Return one text for every way of storing an id, such as 12, 12.0 and "12". Raises `ValueError`."""
+    if isinstance(value, float) and abs(value) >= exact_max:
+        raise ValueError(_ROUNDED)
+    text = value.hex() if isinstance(value, bytes) else f"{value:f}" if isinstance(value, Decimal) else str(value)
+    if value is None or not text or is_na(text):
+        raise ValueError(_MISSING)
+    if _EXPONENT_FORM.fullmatch(text):
+        if abs(number := Decimal(text)) >= _EXPONENT_FORM_MAX:
+            raise ValueError(_ROUNDED)
+        text = f"{number:f}"
+    text = whole[1] if (whole := _WHOLE_NUMBER.fullmatch(text)) else text
+    return "0" if text == "-0" else text
+
+
+def _similar_rows(persons: pa.DictionaryArray) -> list[tuple[int, int]]:
+    """Return the first rows of the first two ids, if any, that may be spellings of one: 007 and 7, or a1 and A1."""
+    seen: dict[str, int] = {}
+    for code, id_ in enumerate(persons.dictionary.to_pylist()):
+        if (first := seen.setdefault(id_.casefold().lstrip("+0"), code)) != code:
+            return [(persons.indices.index(first).as_py(), persons.indices.index(code).as_py())]
+    return []

@@ -1,0 +1,42 @@
+"""Averages each person's gradients, so that a private job can clip them once."""
+
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+import torch
+
+from node.learning.data.datasets import Indices
+
+
+class PersonGroups:
+    """An order of the rows in which each person's are consecutive."""
+
+    def __init__(self, persons: Indices) -> None:
+        """`persons` has an integer for each row, which is equal for the rows of one person."""
+        order = np.argsort(persons, kind="stable")
+        sizes = np.unique(persons, return_counts=True)[1]
+        self.count = len(sizes)
+        self.order = torch.from_numpy(order)
+        self._ranks = np.repeat(np.arange(self.count), sizes)
+        """The person at each position of `order`, numbered from 0."""
+        self._sizes = sizes.astype(np.float64)
+        self._ends = np.cumsum(sizes)
+
+    def means(self, chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:
+        """Turn consecutive chunks of gradients, in `order` and of shape (rows, values), into persons' mean gradients.
+
+        A person may span any number of chunks, and only its partial sum is kept. The chunks are overwritten.
+        """
+        start, partial = 0, None
+        for gradients in chunks:
+            stop, device = start + len(gradients), gradients.device
+            ranks = self._ranks[start:stop]
+            first, last = int(ranks[0]), int(ranks[-1])
+            # Dividing first keeps every sum within the largest row's norm, so it cannot overflow.
+            gradients /= torch.from_numpy(self._sizes[ranks]).to(device)[:, None]
+            sums = gradients.new_zeros(last - first + 1, gradients.shape[1])
+            sums.index_add_(0, torch.from_numpy(ranks - first).to(device), gradients)
+            if partial is not None:
+                sums[0] += partial
+            start, partial = stop, None if self._ends[last] == stop else sums[-1].clone()
+            yield sums if partial is None else sums[:-1]
