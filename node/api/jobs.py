@@ -20,6 +20,7 @@ from node.app.formats.jobfile import JobFile, JobProposal, terms_from_file
 from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
+from node.base.read_hints import code_hints, describe_inapplicable
 from node.learning.spec.job import JobSpec
 from node.learning.spec.trees import TREES
 from node.ledger.contracts import training
@@ -155,6 +156,9 @@ class Jobs:
         *,
         rounds: int | None = None,
         outputs: Path | str | None = None,
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
+        read_as: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Tried:
         """Dry-run a job on local data, to see its metrics and what it would send to other members.
@@ -164,6 +168,9 @@ class Jobs:
             data: The training data. About a quarter is held out for evaluation, by group or time if the job says so.
             rounds: Overrides the file's number of rounds.
             outputs: A new or empty folder in which to keep the files that a program writes.
+            missing: As in `approve`. A suspected code that is not declared gives a note.
+            real: As in `approve`.
+            read_as: As in `approve`.
             progress: Called with the rounds completed and the total.
         """
         # Imported lazily: they load torch.
@@ -173,6 +180,9 @@ class Jobs:
         file, data, session = Path(file), Path(data), self._session
         job = JobFile.read(file, warn=session.say, rounds=rounds)
         terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
+        hints = (*read_as, *code_hints(missing, real))
+        if hints and not JobSpec.lenient(terms.recipe).has_columns:
+            raise InvalidArgument(describe_inapplicable(hints))
 
         def show(done: int) -> None:
             progress(done, job.rounds)
@@ -182,10 +192,10 @@ class Jobs:
             await run_in_thread(lambda: require_unused(kept))
         learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept)
         if job.is_trees or (JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto"):
-            trial = await run_in_thread(lambda: try_job(terms.recipe, data, job.rounds, show, limit))
+            trial = await run_in_thread(lambda: try_job(terms.recipe, data, job.rounds, show, limit, hints))
         else:
             trial = await run_in_thread(
-                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit)
+                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit, hints)
             )
         wanted = (job.aggregation.secure or "auto") if job.is_trees else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
@@ -284,10 +294,15 @@ class Jobs:
         data_set: str = "",
         basis: str = "",
         accept_range: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
+        read_as: Sequence[str] = (),
     ) -> Outcome:
         """Approve a job and select the data to train on. The rows stay with this member.
 
-        Extra files that the proposer shares are downloaded first.
+        Extra files that the proposer shares are downloaded first. `missing`, `real` and `read_as` stay with this
+        member too. Without any, those of an earlier approval of this job, or of the job that it continues, are kept if
+        the data has the same name.
 
         Args:
             job: The job's id or a unique prefix.
@@ -296,10 +311,14 @@ class Jobs:
             data_set: A data set in the vault to train on, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             accept_range: Names of columns to allow even though most of their values are outside the job's range.
+            missing: Codes that mean missing in this member's table, each as `COLUMN=CODE`.
+            real: Values that only look like such codes, each as `COLUMN=VALUE`.
+            read_as: Overrides for parsing the table, like the `--read-as` option.
 
         Raises:
             InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
-            DaemonRefused: The data doesn't match the job, or the job is not awaiting this member's approval.
+            DaemonRefused: The data doesn't match the job or has a suspected missing code, or the job is not awaiting
+                this member's approval.
         """
         if bool(data) == bool(data_set):
             raise InvalidArgument("specify the training data with either --data FILE or --dataset NAME")
@@ -319,7 +338,12 @@ class Jobs:
             rows = await run_in_thread(lambda: stack.enter_context(readable))
             return accepted(
                 await session.client.approve(
-                    id_, rows.file, data_set=full_name or rows.data_set, basis=grant_id, accept_range=accept_range
+                    id_,
+                    rows.file,
+                    data_set=full_name or rows.data_set,
+                    basis=grant_id,
+                    accept_range=accept_range,
+                    read_as=(*read_as, *code_hints(missing, real)),
                 )
             )
 

@@ -30,6 +30,7 @@ from node.cli.common import (
     publish,
     sanitize,
 )
+from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.jobprotections import print_protections, review_approval
 from node.cli.jobstatus import Notices, job_state, local_error, start_advice, unused_rows
 from node.cli.jobterms import print_job
@@ -186,6 +187,9 @@ def approve(
             help="Accept this column even though most of its values are outside the job's range. May be repeated."
         ),
     ] = None,
+    missing: Missing = None,
+    real: Real = None,
+    read_as: ReadAs = None,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -198,7 +202,12 @@ def approve(
 
     The grant's purpose must match the job's purpose exactly. If the grant ends, you are removed from the job.
 
+    If a column has a value that looks like a code for "missing", such as a weight of 999, the approval stops, even with
+    --yes. Declare the code with --missing, or confirm the value with --real. Other members see neither.
+
     Example: lepton job approve 3f9a --data data/train.csv
+
+    Example: lepton job approve 3f9a --data data/train.csv --missing weight=999
 
     Example: lepton job approve 3f9a --dataset cleveland/patients
     """
@@ -210,7 +219,14 @@ def approve(
 
     async def submit(member: Member) -> Outcome:
         outcome = await member.jobs.approve(
-            job, data, data_set=dataset, basis=basis or "", accept_range=accept_range or ()
+            job,
+            data,
+            data_set=dataset,
+            basis=basis or "",
+            accept_range=accept_range or (),
+            missing=missing or (),
+            real=real or (),
+            read_as=read_as or (),
         )
         return replace(outcome, notes=tuple(note for note in outcome.notes if note != charge))
 

@@ -14,6 +14,7 @@ from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.cli.common import Json, call_member, console, print_json, print_table
+from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
@@ -53,6 +54,9 @@ def check(
     outputs: Annotated[
         Path | None, typer.Option(help="A new or empty folder in which to keep the files that a program writes.")
     ] = None,
+    missing: Missing = None,
+    real: Real = None,
+    read_as: ReadAs = None,
     json: Json = False,
 ) -> None:
     """Test a job file by training on your data only.
@@ -66,7 +70,17 @@ def check(
     """
     with trial_progress(quiet=json) as show:
         tried = call_member(
-            context.obj, lambda member: member.jobs.try_out(file, data, rounds=rounds, outputs=outputs, progress=show)
+            context.obj,
+            lambda member: member.jobs.try_out(
+                file,
+                data,
+                rounds=rounds,
+                outputs=outputs,
+                missing=missing or (),
+                real=real or (),
+                read_as=read_as or (),
+                progress=show,
+            ),
         )
     terms, trial = tried.terms, tried.trial
     print_notes([*trial.notes, *resolution_notes(JobSpec.parse(terms.recipe).selection)])

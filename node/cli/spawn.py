@@ -1,8 +1,6 @@
 """`lepton spawn`: try Lepton with a whole network on this machine."""
 
-from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
 
 import typer
 
@@ -16,18 +14,25 @@ from node.cli.draft_options import (
     reject_arguments,
     reject_options,
 )
-from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
-
-SEED_MAX = (1 << 53) - 1
-"""The largest seed that a training recipe accepts."""
-
-
-class RuleName(StrEnum):
-    """The choices for `--rule`."""
-
-    FEDAVG = "fedavg"
-    TRIMMED_MEAN = "trimmed_mean"
-    MEDIAN = "median"
+from node.cli.spawn_options import (
+    Data,
+    Dir,
+    Epsilon,
+    Flower,
+    JsonFile,
+    Keep,
+    Members,
+    Missing,
+    Model,
+    ReadAs,
+    Real,
+    Rounds,
+    Rule,
+    Scenario,
+    Script,
+    Secure,
+    Seed,
+)
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -38,65 +43,23 @@ def add_to(lepton: typer.Typer) -> None:
 def spawn(
     context: typer.Context,
     arguments: ScriptArguments = None,
-    scenario: Annotated[
-        str,
-        typer.Option(
-            help="A built-in scenario (credit, digits, drives, flights or heart), or a folder with a job.json and "
-            "one data file per organisation, such as north.csv."
-        ),
-    ] = "heart",
-    model: Annotated[
-        ModelName | None, typer.Option(help="Train gradient-boosted trees instead of the scenario's model.")
-    ] = None,
-    members: Annotated[
-        int | None,
-        typer.Option(
-            min=1,
-            max=PARTICIPANTS_MAX,
-            help="Number of members. Default: one per data file. With more, the files are partitioned.",
-        ),
-    ] = None,
-    rounds: Annotated[
-        int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the scenario's.")
-    ] = None,
-    seed: Annotated[
-        int, typer.Option(min=0, max=SEED_MAX, help="Random seed for the train/test split and for training.")
-    ] = 0,
-    secure: Annotated[
-        bool | None,
-        typer.Option(
-            "--secure/--no-secure",
-            help="Use secure aggregation, so that members see only the sum of the updates. Default: the job file's "
-            "setting; in built-in scenarios, on with four or more members and FedAvg.",
-            show_default=False,
-        ),
-    ] = None,
-    rule: Annotated[
-        RuleName | None,
-        typer.Option(
-            help="The aggregation rule. trimmed_mean and median tolerate malicious updates, but exclude --secure. "
-            "Default: the job file's, or fedavg."
-        ),
-    ] = None,
-    epsilon: Annotated[
-        float | None,
-        typer.Option(help="Train with differential privacy at this epsilon. Smaller values add more noise."),
-    ] = None,
-    keep: Annotated[
-        bool, typer.Option("--keep", help="Leave the network running afterwards, with an approved study.")
-    ] = False,
-    dir: Annotated[
-        Path | None, typer.Option(help="Where to create the network. Default: a new folder in clusters/.")
-    ] = None,
-    json: Annotated[Path | None, typer.Option(metavar="FILE", help="Also write the results to this JSON file.")] = None,
-    script: Annotated[Path | None, typer.Option(help="Run this training script instead of a scenario.")] = None,
-    flower: Annotated[
-        Path | None, typer.Option(help="Run the Flower app in this folder instead of a scenario.")
-    ] = None,
-    data: Annotated[
-        list[Path] | None,
-        typer.Option(help="With --script or --flower: a file or folder for all members, or one for each if repeated."),
-    ] = None,
+    scenario: Scenario = "heart",
+    model: Model = None,
+    members: Members = None,
+    rounds: Rounds = None,
+    seed: Seed = 0,
+    secure: Secure = None,
+    rule: Rule = None,
+    epsilon: Epsilon = None,
+    missing: Missing = None,
+    real: Real = None,
+    read_as: ReadAs = None,
+    keep: Keep = False,
+    dir: Dir = None,
+    json: JsonFile = None,
+    script: Script = None,
+    flower: Flower = None,
+    data: Data = None,
     file: ExtraFiles = None,
     run_config: RunConfig = None,
     node_config: NodeConfig = None,
@@ -138,12 +101,9 @@ def spawn(
         _check_own_loop(scenario, script, flower, model, epsilon)
     # Imported here because it loads torch, which would slow down every other command.
     from node.local.command import SpawnOptions, spawn
+    from node.local.hints import Hints
     from node.local.protections import Protections
 
-    dir_source = None if context.parent is None else context.parent.get_parameter_source("dir")
-    if dir is None and dir_source is not None and dir_source.name == "COMMANDLINE":
-        # `lepton --dir X spawn`: the global --dir normally names a member's folder, but here the network's.
-        dir = context.obj.dir
     protections = Protections(secure, None if rule is None else rule.value, epsilon)
     options = SpawnOptions(
         scenario,
@@ -151,7 +111,7 @@ def spawn(
         rounds,
         seed,
         keep,
-        dir,
+        dir or _global_dir(context),
         json,
         protections,
         flower,
@@ -162,8 +122,15 @@ def spawn(
         script=script,
         arguments=tuple(arguments or ()),
         trees=model is not None,
+        hints=Hints(missing or (), real or (), read_as or ()),
     )
     raise typer.Exit(spawn(options))
+
+
+def _global_dir(context: typer.Context) -> Path | None:
+    """In `lepton --dir X spawn`, the global --dir names the network's folder instead of a member's."""
+    source = None if context.parent is None else context.parent.get_parameter_source("dir")
+    return context.obj.dir if source is not None and source.name == "COMMANDLINE" else None
 
 
 def _check_own_loop(

@@ -22,6 +22,7 @@ from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_files, program_output
 from node.local.drafted import keep_draft
 from node.local.flower import flower_scenario
+from node.local.hints import Hints, with_hints
 from node.local.plan import Scenario, Share, job_of, member_names, partition_rows, read_scenario, write_job
 from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
@@ -73,6 +74,7 @@ class SpawnOptions:
     arguments: tuple[str, ...] = ()
     trees: bool = False
     """Whether trees replace the scenario's model."""
+    hints: Hints = field(default_factory=Hints)
 
 
 def spawn(options: SpawnOptions) -> int:
@@ -100,7 +102,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     started = time.monotonic()
     # The baselines use the scenario's own settings, so that the comparison shows what the protections cost.
     baseline = replace(
-        baseline,
+        with_hints(baseline, options.hints),
         folder=baseline.folder.absolute(),
         rounds=options.rounds or baseline.rounds,
         recipe=baseline.recipe | {"seed": options.seed},
@@ -126,7 +128,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
             if options.flower or options.script:
                 scenario = keep_draft(scenario, root / ("flower" if options.flower else "script"))
             shares = await asyncio.to_thread(partition_rows, scenario, members, root, options.seed)
-            await asyncio.to_thread(check_shares, shares, recipe)
+            shares = await asyncio.to_thread(check_shares, shares, recipe)
             await asyncio.to_thread(cluster.found, scenario.name)
             await asyncio.to_thread(seed_splits, scenario, cluster, options.seed)
             if scenario.spec.program is not None:

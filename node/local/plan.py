@@ -3,6 +3,7 @@
 import json
 import shutil
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from node.base.table_formats import TABLE_KINDS
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
 from node.learning.data.split import deal, split, write_table
-from node.learning.data.table import read_table
+from node.learning.data.table import Rows, read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import GROUP_IDS, Program, Recipe
@@ -53,6 +54,8 @@ class Scenario:
     """The fields in `SETTINGS` that the job file has."""
     has_baselines: bool = True
     """False if the program splits the data itself. Each member then gets its file or folder as it is."""
+    read_as: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The hints for each file. Partitions are written as they were read, so the job and the baselines need none."""
 
     @property
     def spec(self) -> JobSpec:
@@ -83,6 +86,8 @@ class Share:
     """None for data that only the program can read, unless it is a folder with `train` and `test` inside."""
     split_key: bytes = field(default=b"", repr=False)
     """The member's secret that selects its validation rows, once it has one."""
+    read_as: tuple[str, ...] = ()
+    """The hints with which the member approves: they confirm real values that look like missing codes."""
 
 
 def scenario_names() -> list[str]:
@@ -220,7 +225,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             if parts > 1:
                 raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
             continue
-        table = read_table(scenario.folder / file)
+        table = read_table(scenario.folder / file, scenario.read_as.get(file, ()))
         inputs = [column.name for column in scenario.spec.recipe.columns]
         columns = list(dict.fromkeys(filter(None, [scenario.label, scenario.stratum, *inputs])))
         renames = match_names(columns, table.column_names)
@@ -242,7 +247,8 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
             write_table(table.drop_columns(_STRATUM), path)
-        shares.append(Share(org, *paths))
+        real = tuple(hint for hint in scenario.read_as.get(file, ()) if hint.startswith("real="))
+        shares.append(Share(org, *paths, read_as=real))
     return sorted(shares, key=lambda share: share.org)
 
 
@@ -252,7 +258,8 @@ def _with_test_mask(table: pa.Table, scenario: Scenario, file: str, seed: int) -
     held_out = unit if unit not in (None, GROUP_IDS) else scenario.spec.recipe.held_out
     if isinstance(held_out, bool):
         return table
-    return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed)))
+    rows = Rows(len(table), {}, {}, None, (), read_as=scenario.read_as.get(file, ()))
+    return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed, rows)))
 
 
 def _split(table: pa.Table, seed: int) -> tuple[pa.Table, pa.Table]:

@@ -95,7 +95,9 @@ async def propose_and_approve(
 async def _approve(cluster: ProcessCluster, share: Share, job: bytes) -> Outcome:
     async with cluster.client(share.org) as client:
         try:
-            return await client.approve(job, str(share.train.relative_to(cluster.folder(share.org))))
+            return await client.approve(
+                job, str(share.train.relative_to(cluster.folder(share.org))), read_as=share.read_as
+            )
         except DaemonRefused as error:
             raise ClusterError(f"{share.org} could not approve the job: {error}") from error
 

@@ -4,6 +4,7 @@ Tables are streamed, never loaded whole. The CLI and the training process use th
 values are only ever shown to the data owner.
 """
 
+from node.base.read_hints import code_hints
 from node.tables.conversions import Conversions, Converter, read_conversions
 from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
@@ -14,7 +15,7 @@ from node.tables.missing_codes import SuspectedCode, describe_codes, find_missin
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.persons import PersonColumn, find_person_column
 from node.tables.raw import Batch, BrokenRow
-from node.tables.read_as import ReadAs, code_hints, parse_read_as
+from node.tables.read_as import ReadAs, parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, plain, to_canonical_type, typed, with_types

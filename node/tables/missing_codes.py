@@ -44,14 +44,14 @@ def find_missing_codes(column: str, values: Floats, *, real: Collection[float] =
     )
 
 
-def describe_codes(codes: Sequence[SuspectedCode]) -> str:
-    """Name each column, value and row count, and the options that declare or confirm the values."""
+def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "") -> str:
+    """Name each column, value and row count, and the options that declare or confirm them after `prefix`."""
     by_column: dict[str, list[str]] = {}
     for code in codes:
         by_column.setdefault(code.column, []).append(f"{code.value} in {code.rows:,} row{'s' * (code.rows != 1)}")
     findings = "; ".join(f"column {column} has {', '.join(values)}" for column, values in by_column.items())
     missing, real = (
-        " ".join(f"{option} {shlex.quote(f'{code.column}={code.value}')}" for code in codes)
+        " ".join(f"{option} {shlex.quote(f'{prefix}{code.column}={code.value}')}" for code in codes)
         for option in ("--missing", "--real")
     )
     if len(codes) == 1:

@@ -78,11 +78,6 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
     return read_as
 
 
-def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[str, ...]:
-    """The `--read-as` values for `--missing COLUMN=CODE` and `--real COLUMN=VALUE`."""
-    return (*(f"missing={pair}" for pair in missing), *(f"real={pair}" for pair in real))
-
-
 def parse_number(text: str) -> float | None:
     """The value of a finite number with a decimal point; None for other text."""
     is_number = re.fullmatch(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?", text)

@@ -53,6 +53,8 @@ FORM_BYTES_MAX = 1 << 20
 SEEN, BACK, LIST, UPLOAD = "_seen", "_back", "[]", "@"
 """`SEEN` and `BACK` are reserved fields: the digest of the confirmed prompt, and the page to return to. `LIST` and
 `UPLOAD` are field name suffixes that mark list arguments and upload tokens."""
+LINES = "[lines]"
+"""The suffix of a field that has a list argument's items on separate lines."""
 
 
 class Unconfirmed(ExplainedError):
@@ -129,6 +131,8 @@ class Actions:
         for name, value in fields:
             if name.endswith(LIST):
                 arguments.setdefault(name.removesuffix(LIST), []).append(value)
+            elif name.endswith(LINES):
+                arguments[name.removesuffix(LINES)] = [line.strip() for line in value.splitlines() if line.strip()]
             elif name.endswith(UPLOAD):
                 arguments[name.removesuffix(UPLOAD)] = self._uploads.path(value)
             elif name not in (SEEN, BACK):

@@ -180,6 +180,7 @@ async def _approval(member: Member, folder: Path, job: Job, org: str) -> dict[st
     return {
         "is_asked": is_asked,
         "usable": usable,
+        "has_columns": spec.has_columns,
         "paths": await asyncio.to_thread(offered_paths, folder, with_folders=spec.loads_data) if is_asked else [],
         "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],

@@ -1,6 +1,5 @@
 """Chooses the `--read-as` hints of a job's approval: the operator's, or else those that it gave for the same data."""
 
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,6 +7,7 @@ from dataclasses import dataclass
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
 from node.base.ports import StateReader
+from node.base.read_hints import as_options, describe_inapplicable
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
@@ -34,16 +34,13 @@ async def choose_hints(
     """
     if not JobSpec.lenient(job.terms.recipe).has_columns:
         if given:
-            raise OperatorRefusal(
-                f"{_as_options(given)} cannot apply: the job declares no columns, so its program reads your data "
-                "itself. Approve without such options, and correct the data first if needed"
-            )
+            raise OperatorRefusal(describe_inapplicable(given))
         return Hints()
     earlier_data, earlier = await _earlier_hints(state, org, rows, job)
     read_as = tuple(dict.fromkeys(given)) or (earlier if earlier_data == data else ())
-    notes = [f"your data is read with {_as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
+    notes = [f"your data is read with {as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
     if dropped := [hint for hint in earlier if hint not in read_as]:
-        notes.append(f"your earlier approval of {earlier_data} had {_as_options(dropped)}, which this one doesn't use")
+        notes.append(f"your earlier approval of {earlier_data} had {as_options(dropped)}, which this one doesn't use")
     return Hints(read_as, tuple(notes))
 
 
@@ -65,11 +62,3 @@ def _lineage(state: StateReader, org: OrgId, job: JobView) -> Iterator[Digest]:
         for earlier in training.jobs_of(view(state, training.CONTRACT), org):
             if earlier.result is not None and earlier.result.model.hex() == start.sha256:
                 yield earlier.id
-
-
-def _as_options(read_as: Sequence[str]) -> str:
-    words = []
-    for hint in read_as:
-        name, _, value = hint.partition("=")
-        words += [f"--{name}", value] if name in ("missing", "real") else ["--read-as", hint]
-    return shlex.join(words)

@@ -4,7 +4,7 @@ Labels, weights and category codes stay in memory. Numbers and dates would take 
 again whenever they are needed. All validation is that of `data.table`, with the same errors and notes.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -114,23 +114,31 @@ class StreamedRows:
         """Return the training rows of `resident`."""
         return self.resident.part(np.flatnonzero(~self.is_held_out))
 
-    def by_column(self, training_rows: Rows) -> Iterator[tuple[Recipe, Rows]]:
+    def by_column(
+        self, training_rows: Rows, inspect: Callable[[Recipe, Rows], None] | None = None
+    ) -> Iterator[tuple[Recipe, Rows]]:
         """Yield the training rows of each numeric or date column, and then `training_rows`, which has the rest.
 
-        Each comes with a recipe that has only those columns.
+        Each comes with a recipe that has only those columns. `inspect` gets each numeric or date column with its
+        held-out rows too, which follow the others.
         """
         columns, count = _streamed_columns(self.recipe), training_rows.count
+        total = count if inspect is None else self.resident.count
         step = max(-(-len(self.recipe.columns) // COLUMN_PASSES_MAX), LOADED_CELLS_MAX // count)
         for first in range(0, len(columns), step):
-            group, start = columns[first : first + step], 0
-            values = {column.name: np.empty(count) for column in group}
+            group, starts = columns[first : first + step], [0, count]
+            values = {column.name: np.empty(total) for column in group}
             for positions, block in self._blocks(group):
-                selection = np.flatnonzero(~self.is_held_out[positions])
-                for name, own in block.numeric.items():
-                    values[name][start : start + len(selection)] = own[selection]
-                start += len(selection)
+                for is_held_out in (False,) if inspect is None else (False, True):
+                    start, selection = starts[is_held_out], np.flatnonzero(self.is_held_out[positions] == is_held_out)
+                    for name, own in block.numeric.items():
+                        values[name][start : start + len(selection)] = own[selection]
+                    starts[is_held_out] += len(selection)
             for column in group:
-                yield self._only([column]), Rows(count, {column.name: values.pop(column.name)}, {}, None, ())
+                recipe, name = self._only([column]), column.name
+                if inspect is not None:
+                    inspect(recipe, Rows(total, {name: values[name]}, {}, None, (), read_as=self.resident.read_as))
+                yield recipe, Rows(count, {name: values.pop(name)[:count]}, {}, None, ())
         yield self._only(self.recipe.discrete), training_rows
 
     def by_block(self, names: Collection[str]) -> Iterator[tuple[int, Rows]]:

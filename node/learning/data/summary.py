@@ -7,6 +7,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.learning.data.additions import notes_on_additions
+from node.learning.data.codes import suspected_codes
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
 from node.learning.data.holdout import split_holdout
@@ -19,24 +20,33 @@ from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
+from node.tables import SuspectedCode, describe_codes
 
 _SCALE_MAX: Final = 10
 """Usual initializations and learning rates suit targets within this factor of 1."""
 
 
 def summarize(
-    recipe_json: bytes, data: Path, split_key: bytes = b"", loaded: Rows | StreamedRows | None = None
+    recipe_json: bytes,
+    data: Path,
+    split_key: bytes = b"",
+    loaded: Rows | StreamedRows | None = None,
+    *,
+    finds_codes: bool = False,
 ) -> tuple[dict[str, Any], list[bytes]]:
     """Return the header and parts of the reply to a `statistics` request.
 
-    Pass `loaded` to avoid reading `data` again. Raises `LearnerError`.
+    Pass `loaded` to avoid reading `data` again. With `finds_codes`, the header's `codes` describes suspected missing
+    codes, including those in held-out rows. Raises `LearnerError`.
     """
     recipe = JobSpec.parse(recipe_json).recipe
     all_rows = read_rows(recipe, data, labelled=True) if loaded is None else loaded
     parts: Iterable[tuple[Recipe, Rows]]
+    codes: list[SuspectedCode] = []
     if isinstance(all_rows, StreamedRows):
         rows, held_out = all_rows.training_rows(), None
-        parts, all_rows = all_rows.by_column(rows), all_rows.resident
+        inspect = (lambda *column: codes.extend(suspected_codes(*column))) if finds_codes else None
+        parts, all_rows = all_rows.by_column(rows, inspect), all_rows.resident
     else:
         check_classes(all_rows, is_strict=True)
         all_rows = with_persons(recipe, all_rows, data)
@@ -75,6 +85,8 @@ def summarize(
             f"all {rows.count} examples have identical inputs, so the model cannot learn to tell them apart: check "
             "the job's columns"
         )
+    if finds_codes:
+        codes += suspected_codes(recipe, all_rows)
     return (
         {
             "kind": "done",
@@ -82,6 +94,7 @@ def summarize(
             "notes": notes,
             "reading": all_rows.reading,
             "outside": outside,
+            "codes": describe_codes(codes) if codes else "",
         },
         blobs if len(blobs) == 1 else [merge_blobs(blobs)],
     )

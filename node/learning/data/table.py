@@ -276,9 +276,9 @@ def parse_rows(
     return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
-def read_table(path: Path) -> pa.Table:
+def read_table(path: Path, read_as: Sequence[str] = ()) -> pa.Table:
     """Read all columns of a file without converting text cells. Raises `LearnerError`."""
-    return joined(checked_batches(path, _open(path).batches))[0]
+    return joined(checked_batches(path, _open(path, read_as).batches))[0]
 
 
 def checked_batches(path: Path, batches: Iterator[Batch]) -> Iterator[Batch]:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import torch
@@ -130,7 +130,7 @@ def try_job(
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
     rows = read_rows(recipe, data, labelled=True, read_as=read_as)
     rows = with_persons(recipe, rows, data)
-    summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows)
+    summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows, finds_codes=True)
     check_private_program(recipe, rows)
     train_rows, test_rows = map(rows.part, _split(recipe, rows, data))
     scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
@@ -163,7 +163,7 @@ def try_job(
     if recipe.privacy is not None:
         (noiseless,) = deque(train(weights, add_noise=False), 1)
         without_noise = evaluate_rows(preprocessing, noiseless, test_rows)
-    notes = [*summary["reading"], *summary["notes"], *(precision_notes(precision, max_update) if max_update else ())]
+    notes = [*_data_notes(summary), *(precision_notes(precision, max_update) if max_update else ())]
     notes += unsaved_buffer_notes(preprocessing)
     notes += delta_warnings(recipe_json, summary["rows"])
     notes += [str(failed) for failed in failures[-1:]]
@@ -196,7 +196,7 @@ def _try_trees(
     """Early stopping gets validation rows of its own, so that the test rows select nothing."""
     recipe = JobSpec.parse(recipe_json).recipe
     rows = read_rows(recipe, data, labelled=True, read_as=read_as)
-    summary, (blob,) = summarize(recipe_json, data, loaded=rows)
+    summary, (blob,) = summarize(recipe_json, data, loaded=rows, finds_codes=True)
     train, test = _split(recipe, rows, data)
     is_training, validation_rows = np.isin(np.arange(rows.count), train), None
     if recipe.held_out:
@@ -217,11 +217,16 @@ def _try_trees(
         told=read_blob(recipe, blob),
         update_values=length_bound(recipe),
         update_norm=0.0,
-        notes=(*summary["reading"], *summary["notes"]),
+        notes=tuple(_data_notes(summary)),
         outside=summary["outside"],
         class_rows=_class_rows(recipe, test_rows),
         boosted=Boosted(finished, forest.rounds, {entry.feature: entry.share for entry in importances(forest)}),
     )
+
+
+def _data_notes(summary: Mapping[str, Any]) -> list[str]:
+    codes = [f"WARNING: approving the job with this data would stop: {summary['codes']}"] if summary["codes"] else []
+    return [*codes, *summary["reading"], *summary["notes"]]
 
 
 def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[list[int], list[int]]:

@@ -1,4 +1,4 @@
-"""Compares the distributions of a numeric column, to detect members that use another unit."""
+"""Compares the distributions of a numeric column, to detect members that use another unit or a missing code."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -16,6 +16,8 @@ SHIFT_MAX: Final = 3.0
 """Largest accepted shift of the mean, in standard deviations. In the built-in scenarios it is at most 1.4."""
 RATIO_MAX: Final = 16.0
 """Largest accepted ratio between standard deviations. In the built-in scenarios it is at most 2."""
+INFLATION_MAX: Final = 5.0
+"""Largest accepted ratio of a member's standard deviation to another's, if its mean is shifted too."""
 NOTES_MAX: Final = 10
 """Keeps a member with bad statistics for hundreds of columns from flooding everyone's output."""
 
@@ -49,11 +51,18 @@ def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> lis
     descriptions = [f"about {format_value(column, by_member[org].mean)} at {org}" for org in outliers]
     if rest := [moments.mean for org, moments in by_member.items() if org not in outliers]:
         descriptions.append(f"about {format_value(column, median(rest))} at the others")
-    return [f"column {column.name}: the mean is {', '.join(descriptions)}; check that all members use the same unit"]
+    advice = "check that all members use the same unit and declare their missing codes"
+    return [f"column {column.name}: the mean is {', '.join(descriptions)}; {advice}"]
 
 
 def _differs_from_most(own: Moments, others: Sequence[Moments]) -> bool:
-    return 2 * sum(differs(own.mean, own.spread, other.mean, other.spread) for other in others) > len(others)
+    count = sum(differs(own.mean, own.spread, other.mean, other.spread) or _is_inflated(own, other) for other in others)
+    return 2 * count > len(others)
+
+
+def _is_inflated(own: Moments, usual: Moments) -> bool:
+    """A code such as 999 widens the spread more than it shifts the mean, so measure the shift in the usual spread."""
+    return own.spread > INFLATION_MAX * usual.spread and abs(own.mean - usual.mean) > usual.spread
 
 
 def differs(mean: float, spread: float, usual_mean: float, usual_spread: float) -> bool:

@@ -54,6 +54,7 @@ def try_program(
     rounds: int,
     progress: Callable[[int], None],
     max_update: float | None = None,
+    read_as: Sequence[str] = (),
 ) -> Trial:
     """Run `dry_run.try_job` in a worker."""
 
@@ -61,7 +62,7 @@ def try_program(
         if line.isdecimal() and int(line) <= rounds:
             progress(int(line))
 
-    request = {"do": "try", "rounds": rounds, "total_rounds": rounds, "max_update": max_update}
+    request = {"do": "try", "rounds": rounds, "total_rounds": rounds, "max_update": max_update, "read_as": read_as}
     reply = learner.call(_JOB, request, [recipe], JsonReply, report, data)
     _, (body,) = _run(learner, reply)
     return _validate(TRIAL, body)

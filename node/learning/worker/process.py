@@ -57,8 +57,8 @@ from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_dis
 
 REQUESTS_WAITING_MAX: Final = 1
 
-_FileVersion = tuple[str, int, int]
-"""A file's path, size and modification time."""
+_FileVersion = tuple[str, int, int, tuple[str, ...]]
+"""A file's path, size and modification time, and the hints with which it is read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,15 +98,14 @@ class Worker:
         try:
             match header["do"]:
                 case "statistics" if _is_trees(parts[0]):
-                    recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
-                    summary, body = summarize(parts[0], data, _split_key(header), self._validate(header, recipe))
+                    summary, body = _summarize(header, parts[0], self._validate(header, JobSpec.parse(parts[0]).recipe))
                     self._reply({**summary, "device": "cpu"}, body)
                 case "statistics":
                     preferred_device()  # fail before the data is loaded
-                    recipe, data = JobSpec.parse(parts[0]).recipe, Path(header["data"])
-                    loaded = self._load(recipe, data)
+                    recipe = JobSpec.parse(parts[0]).recipe
+                    loaded = self._load(header, recipe)
                     check_private_program(recipe, loaded)
-                    summary, body = summarize(parts[0], data, _split_key(header), loaded)
+                    summary, body = _summarize(header, parts[0], loaded)
                     notes = [*summary["notes"], *self._ranks.describe(recipe)]
                     self._reply(
                         {**summary, "notes": notes, "device": describe_device(has_own_loop=recipe.has_own_loop)}, body
@@ -132,10 +131,10 @@ class Worker:
                 case "train":
                     self._train(header, parts[0], parts[1])
                 case "evaluate":
-                    dataset = self._dataset_for(parts[0], Path(header["data"]), _split_key(header))
+                    dataset = self._dataset_for(header, parts[0])
                     self._reply({"kind": "done", "metrics": _evaluate(dataset, parts[1])}, [])
                 case "finish":
-                    job = self._dataset_for(parts[0], Path(header["data"]), _split_key(header)).preprocessing
+                    job = self._dataset_for(header, parts[0]).preprocessing
                     scripts.finish(job.recipe, (job, parts[1]))
                     self._reply({"kind": "done"}, [])
                 case "try":
@@ -167,7 +166,7 @@ class Worker:
 
     def _load_on_all_ranks(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
         with self._ranks.loading(header, preprocessing_json):
-            return self._dataset_for(preprocessing_json, Path(header["data"]), _split_key(header))
+            return self._dataset_for(header, preprocessing_json)
 
     def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
         dataset = self._load_on_all_ranks(header, preprocessing_json)
@@ -218,7 +217,9 @@ class Worker:
         def progress(training_round: int) -> None:
             self._reply({"kind": "progress", "line": str(training_round)}, [])
 
-        trial = try_job(recipe, Path(header["data"]), header["rounds"], progress, header["max_update"])
+        trial = try_job(
+            recipe, Path(header["data"]), header["rounds"], progress, header["max_update"], _read_as(header)
+        )
         if (parsed := JobSpec.parse(recipe).recipe).is_script:
             scripts.finish(parsed)
         self._reply({"kind": "done"}, [TRIAL.dump_json(trial)])
@@ -262,13 +263,13 @@ class Worker:
 
         self._reply({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
 
-    def _dataset_for(self, preprocessing_json: bytes, data: Path, split_key: bytes) -> _Dataset:
+    def _dataset_for(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
         """Return the preprocessed data, reloading it only if the file or the preprocessing changed."""
-        key = (preprocessing_json, _version_of(data))
+        key, data = (preprocessing_json, _version_of(header)), Path(header["data"])
         if self._dataset is None or self._dataset.key != key:
             preprocessing = read_preprocessing(preprocessing_json)
             rows, held_out = split_holdout(
-                preprocessing.recipe, self._load(preprocessing.recipe, data), data, split_key
+                preprocessing.recipe, self._load(header, preprocessing.recipe), data, _split_key(header)
             )
             self._loaded = None
             self._dataset = _Dataset(
@@ -278,7 +279,7 @@ class Worker:
 
     def _tree_rows(self, header: dict[str, Any], preprocessing_json: bytes) -> TreeRows:
         """Like `_dataset_for`, for a tree job."""
-        key = (preprocessing_json, _version_of(data := Path(header["data"])))
+        key, data = (preprocessing_json, _version_of(header)), Path(header["data"])
         if self._trees is None or self._trees[0] != key:
             self._trees = None  # free the old rows first
             preprocessing = read_preprocessing(preprocessing_json)
@@ -290,29 +291,38 @@ class Worker:
 
     def _validate(self, header: dict[str, Any], recipe: Recipe) -> Rows | StreamedRows:
         """Like `_load`, for a tree job."""
-        key = (recipe, _version_of(data := Path(header["data"])), _split_key(header))
+        key, data = (recipe, _version_of(header), _split_key(header)), Path(header["data"])
         if self._validated is None or self._validated[0] != key:
             self._validated = None
-            self._validated = (key, read_or_stream(recipe, data, _split_key(header)))
+            self._validated = (key, read_or_stream(recipe, data, _split_key(header), _read_as(header)))
         return self._validated[1]
 
-    def _load(self, recipe: Recipe, data: Path) -> Rows:
+    def _load(self, header: dict[str, Any], recipe: Recipe) -> Rows:
         """Read the rows unless they are cached: a program's `load_data` may take minutes."""
-        key = (recipe, _version_of(data))
+        key, data = (recipe, _version_of(header)), Path(header["data"])
         if self._loaded is None or self._loaded[0] != key:
             self._loaded = None  # free the old rows first
-            self._loaded = (key, read_rows(recipe, data, labelled=True))
+            self._loaded = (key, read_rows(recipe, data, labelled=True, read_as=_read_as(header)))
         if (examples := self._loaded[1].examples) is not None and examples.is_stream:
             self._ranks.train_alone(recipe)
         return self._loaded[1]
 
 
-def _version_of(data: Path) -> _FileVersion:
+def _summarize(header: dict[str, Any], recipe: bytes, rows: Rows | StreamedRows) -> tuple[dict[str, Any], list[bytes]]:
+    return summarize(recipe, Path(header["data"]), _split_key(header), rows, finds_codes="finds_codes" in header)
+
+
+def _version_of(header: dict[str, Any]) -> _FileVersion:
+    data = Path(header["data"])
     try:
         stat = data.stat()
     except OSError as error:
         raise LearnerError(f"Cannot read {data}: {error.strerror}.") from error
-    return str(data), stat.st_size, stat.st_mtime_ns
+    return str(data), stat.st_size, stat.st_mtime_ns, _read_as(header)
+
+
+def _read_as(header: dict[str, Any]) -> tuple[str, ...]:
+    return tuple(header.get("read_as", ()))
 
 
 def _is_trees(preprocessing_json: bytes) -> bool:

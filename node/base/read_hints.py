@@ -1,0 +1,26 @@
+"""Converts between `--read-as` hints and the options that stand for them. `node.tables` parses and applies hints."""
+
+import shlex
+from collections.abc import Sequence
+
+
+def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[str, ...]:
+    """The `--read-as` values for `--missing COLUMN=CODE` and `--real COLUMN=VALUE`."""
+    return (*(f"missing={pair}" for pair in missing), *(f"real={pair}" for pair in real))
+
+
+def as_options(read_as: Sequence[str]) -> str:
+    """The command-line options that give these hints, quoted for a shell."""
+    words = []
+    for hint in read_as:
+        name, _, value = hint.partition("=")
+        words += [f"--{name}", value] if name in ("missing", "real") else ["--read-as", hint]
+    return shlex.join(words)
+
+
+def describe_inapplicable(read_as: Sequence[str]) -> str:
+    """The error for hints with a job that has no columns."""
+    return (
+        f"cannot apply {as_options(read_as)}: the job declares no columns, so its program reads the data itself. "
+        "Remove the option, and correct the data if needed"
+    )
