@@ -1,6 +1,5 @@
 """Replaces the missing-value codes that the user declared with nulls."""
 
-import math
 from collections.abc import Collection
 from typing import Any
 
@@ -48,4 +47,4 @@ def _matches(cells: Any, codes: Collection[str]) -> Any:
 
 def _may_be_rounded(number: float, cells: Any) -> bool:
     """Whether to match the float32 form too. That of 99999999 is 100000000, which may well be a real amount."""
-    return number != math.floor(number) or (abs(number) > 2**53 and not pa.types.is_integer(cells.type))
+    return not float(np.float32(number)).is_integer() or (abs(number) > 2**53 and not pa.types.is_integer(cells.type))

@@ -1,5 +1,10 @@
-"""Detects numbers that probably stand for a missing value, such as an age of 999."""
+"""Detects numbers that probably stand for a missing value, such as an age of 999.
 
+A value is suspected if it is a conventional code and the rest of its column does not explain it. Being an outlier is
+not enough: top-coded values and the zeros of amounts are outliers too. docs/missing-values.md lists the rules.
+"""
+
+import math
 import re
 import shlex
 from collections.abc import Collection, Sequence
@@ -8,9 +13,41 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.tables.identifiers import name_words
+
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 
-_CODE: Final = re.compile(r"-?(9+[6-9]|9+\.9+|7{2,}|8{2,})|-[1-9]|[0789]")
+EVIDENCE_MIN: Final = 7.0
+"""The log-likelihood ratio that a suspicion needs: about 1,000 to 1."""
+SPIKE_ROWS_MIN: Final = 10
+NEIGHBORS: Final = 5
+"""The number of distinct values from which a tail's spacing and frequency are estimated."""
+QUANTITY_VALUES_MIN: Final = 10
+"""A column with fewer distinct values may be a rating scale."""
+
+_NINES: Final = tuple(float("9" * digits) for digits in range(2, 16))
+_FRACTIONAL_CODES: Final = (
+    *(float(f"{nines:.0f}.{decimals}") for nines in _NINES[:8] for decimals in (7, 8, 9, 97, 98, 99, 999)),
+    999.25,
+)
+_INTEGER_LIMITS: Final = (32767.0, 32768.0, 65535.0, 2147483647.0, 2147483648.0, 4294967295.0)
+_LONG_CODES: Final = np.array(
+    [
+        *(nines - less for nines in _NINES for less in range(5)),
+        *(nines / 9 * digit for nines in _NINES for digit in (6, 7, 8)),
+        *_FRACTIONAL_CODES,
+        *_INTEGER_LIMITS,
+    ]
+)
+"""The magnitudes of codes with at least two digits, such as 97, 888 and 999.9."""
+_NEVER_ZERO: Final = re.compile(
+    "(rest(ing)?|serum|plasma|blood|total|fasting|mean|max|body|baseline|systolic|diastolic)*"
+    "(chol(esterol)?|totchol|[hl]dl|triglycerides?|glucose|creatinine|albumin|ha?emoglobin|hba[c]|bmi|massindex"
+    "|t?(rest)?[sd]?bps?|sysbp|diabp|systolic|diastolic|(?<=blood)pressure|heartrate|pulse|skinthickness|waist"
+    "|(?<=body)(weight|height)|weight(kg|lbs?)|heightcm|birthweight)"
+    "(sys|dia|conc|level|mg|dl|mmol|l|mmhg|bpm|kg|cm|m|g)*"
+)
+"""The names of measurements that are never 0 in a living person, without separators or digits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,25 +59,47 @@ class SuspectedCode:
     rows: int
 
 
+@dataclass(frozen=True, slots=True)
+class _Histogram:
+    """Distinct values in ascending order, and the number of rows with each."""
+
+    values: Floats
+    rows: np.ndarray[Any, np.dtype[np.int64]]
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __getitem__(self, selection: Any) -> "_Histogram":
+        return _Histogram(self.values[selection], self.rows[selection])
+
+    def __neg__(self) -> "_Histogram":
+        return _Histogram(-self.values[::-1], self.rows[::-1])
+
+    @property
+    def total(self) -> int:
+        return int(self.rows.sum())
+
+    def quantile(self, fraction: float) -> float:
+        return float(self.values[np.searchsorted(np.cumsum(self.rows), fraction * self.total)])
+
+    def without(self, values: Sequence[float]) -> "_Histogram":
+        return self[~np.isin(self.values, values)] if values else self
+
+
 def find_missing_codes(column: str, values: Floats, *, real: Collection[float] = ()) -> tuple[SuspectedCode, ...]:
     """Return the column's suspected codes in ascending order, except those confirmed as `real`.
 
     `values` are untransformed, with NaN for what is missing or already declared.
     """
-    distinct, counts = np.unique(values[np.isfinite(values)], return_counts=True)
-    low, high = 0, len(distinct)
-    while low < high and distinct[low] <= 0 and _CODE.fullmatch(f"{distinct[low]:g}"):
-        low += 1
-    while low < high and _CODE.fullmatch(f"{distinct[high - 1]:.15g}"):
-        high -= 1
-    rest = np.repeat(distinct[low:high], counts[low:high])
-    if len(rest) < 20:
-        return ()
-    spread = max(1.0, float(np.subtract(*np.quantile(rest, (0.75, 0.25)))))
+    histogram = _histogram(values)
+    codes: list[float] = []
+    # One code may hide another, such as -999 in a column that ends with 99.
+    while found := _next_codes(column, histogram.without(codes)):
+        codes += found
+    suspected = histogram[np.isin(histogram.values, codes) & ~np.isin(histogram.values, list(real))]
     return tuple(
-        SuspectedCode(column, int(value) if value == int(value) else float(value), int(counts[index]))
-        for index in (*range(low), *range(high, len(distinct)))
-        if (value := distinct[index]) not in real and max(rest[0] - value, value - rest[-1]) > spread
+        SuspectedCode(column, int(value) if value.is_integer() else value, rows)
+        for value, rows in zip(suspected.values.tolist(), suspected.rows.tolist(), strict=True)
     )
 
 
@@ -57,3 +116,194 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "") -> str:
     if len(codes) == 1:
         return f"{findings}, which looks like a missing-value code. If it is, pass {missing}. If not, pass {real}"
     return f"{findings}, which look like missing-value codes. If they are, pass {missing}. If not, pass {real}"
+
+
+def _histogram(values: Floats) -> _Histogram:
+    distinct, rows = np.unique(values[np.isfinite(values)], return_counts=True)
+    for code in (*_FRACTIONAL_CODES, *np.negative(_FRACTIONAL_CODES)):
+        # float32 stores 999.9 as 999.9000244.
+        index = np.searchsorted(distinct, stored := float(np.float32(code)))
+        nearby = distinct[max(0, index - 1) : index + 2]
+        if stored in nearby and code not in nearby and not stored.is_integer():
+            distinct[index] = code
+    return _Histogram(distinct, rows)
+
+
+def _next_codes(name: str, column: _Histogram) -> list[float]:
+    """The codes that the first applicable rule finds."""
+    if not len(column):
+        return []
+    return (
+        _only_codes(column)
+        or _high_codes(column)
+        or [-code for code in _high_codes(-column)]
+        or _negative_codes(column)
+        or _scale_codes(column)
+        or _spikes(column)
+        or _zero_code(name, column)
+    )
+
+
+def _is_long_code(values: Floats) -> Any:
+    return np.isin(values, _LONG_CODES)
+
+
+def _only_codes(column: _Histogram) -> list[float]:
+    """A column that a site never recorded has nothing but codes."""
+    if len(column) > NEIGHBORS or not np.isin(column.values, (-9, -99, *_NINES[1:], *np.negative(_NINES))).all():
+        return []
+    return list(column.values)
+
+
+def _high_codes(column: _Histogram) -> list[float]:
+    """Long codes above all other values."""
+    is_code = _is_long_code(column.values[-32:])
+    first = len(column) - int(np.argmin(np.append(is_code[::-1], False)))
+    for cut in range(max(1, first), len(column)):
+        if _is_detached(column[:cut], column[cut:]) or _is_spiked_run(column[:cut], column[cut:]):
+            return list(column.values[cut:])
+    return []
+
+
+def _run(codes: _Histogram) -> _Histogram:
+    """The first code and those that follow it without a gap, such as 998 and 999."""
+    return codes[: 1 + int(np.argmax(np.append(np.diff(codes.values) > 1, True)))]
+
+
+def _is_detached(rest: _Histogram, codes: _Histogram) -> bool:
+    """Whether the gap below the first code is too wide for it to be the tail of the rest, or a cap on it."""
+    code, edge, rows = codes.values[0], rest.values[-1], _run(codes).total
+    gap, span = code - edge, max(edge - rest.values[0], abs(edge), 1)
+    is_short, has_nines = code < 100, bool(np.isin(np.floor(_run(codes).values), _NINES).any())
+    if is_short and edge > 0 and codes[codes.values < 100].total > rest.total and gap < span:
+        return False
+    if _has_prices(rest) or _is_sparse_amount(rest):
+        return bool(code > 10 * span)
+    if gap >= span * (1 if has_nines and not is_short else 3):
+        return rest.total >= NEIGHBORS and (has_nines or rows > 1 or gap >= 10 * span or len(codes) > 1)
+    if len(rest) < NEIGHBORS:
+        return False
+    spacings = np.diff(rest.values[-NEIGHBORS - 1 :])
+    # If the code were a cap on a Pareto tail with index 1, the gap would hold this many rows.
+    expected_rows = rows * gap / span
+    is_gap = gap >= 3 * spacings.max() or (expected_rows >= 5 and gap >= 2 * np.median(spacings))
+    resolution = np.median(np.diff(rest.values[-100:]))
+    if not is_gap or gap < 3 * resolution:
+        return False
+    # A tail would have spread these rows over all the values in the gap.
+    return bool((rows - 1) * math.log(gap / resolution) >= EVIDENCE_MIN * (1 if has_nines else 2))
+
+
+def _has_prices(column: _Histogram) -> bool:
+    """Whether many values end in 9, like 19.99 and 499."""
+    tail = column.values[column.values > 10][-100:]
+    return len(tail) >= 2 and bool(np.mean((np.round(tail * 100) % 100 == 99) | (tail % 10 == 9)) >= 0.6)
+
+
+def _is_sparse_amount(column: _Histogram) -> bool:
+    """Whether most rows are 0 and others are large, like capital gains, whose few large values are often top-coded."""
+    return bool(column.values[-1] >= 1000 and 2 * column[column.values == 0].total > column.total)
+
+
+def _is_spiked_run(rest: _Histogram, codes: _Histogram) -> bool:
+    """Whether several codes in a row are far more frequent than the tail that they adjoin. A cap is only one value."""
+    run = _run(codes)
+    if len(run) < 2 or len(rest) < QUANTITY_VALUES_MIN or 2 * run.total > rest.total or run.values[-1] not in _NINES:
+        return False
+    return bool(run.rows.min() >= max(SPIKE_ROWS_MIN, 5 * rest.rows[-NEIGHBORS:].max()))
+
+
+def _scale_codes(column: _Histogram) -> list[float]:
+    """7, 8 and 9 beyond a scale such as 0 to 1 or 1 to 5."""
+    if len(column) > 9 or not np.isin(column.values, range(10)).all():
+        return []
+    for first in (7, 8, 9):
+        rest, codes = column[column.values < first], column[column.values >= first]
+        if first not in codes.values or len(rest) < 2 or rest.values[0] > 1 or codes.total > rest.total:
+            continue
+        gap, is_whole = first - rest.values[-1], bool((np.diff(rest.values) == 1).all())
+        if 9 in codes.values:
+            is_code = (len(rest) == 2 and rest.rows.min() >= NEIGHBORS) or _ends_before(rest, codes)
+        else:
+            # Without a 9, the tail of a count is likelier, unless the scale's last value is common.
+            is_code = gap >= 3 and rest.rows[-1] >= min(20, rest.total / 10) and _ends_before(rest, codes)
+        if is_whole and is_code:
+            return list(codes.values)
+    return []
+
+
+def _ends_before(rest: _Histogram, codes: _Histogram) -> bool:
+    """Whether the integers between the rest and the codes would have rows if the codes were the tail of a count."""
+    run = _run(codes)
+    skipped = min(int(run.values[0] - rest.values[-1]) - 1, 100)
+    if skipped < 1:
+        return False
+    decay = min(1.0, rest.rows[-1] / rest.rows[-2:][0])
+    expected_rows = rest.rows[-1] * sum(decay**step for step in range(1, skipped + 1))
+    # Real tails are heavier and lumpier than geometric ones, so the expected rows count half.
+    return bool(expected_rows / 2 + run.total * math.log(1 + skipped / len(run)) >= EVIDENCE_MIN)
+
+
+def _negative_codes(column: _Histogram) -> list[float]:
+    """Negative codes in a column that is otherwise not negative, and -7, -8 and -9 below a signed one."""
+    count = int(np.searchsorted(column.values, 0))
+    codes, rest = column[:count], column[count:]
+    if not count or rest.total < NEIGHBORS:
+        return []
+    is_long = _is_long_code(-codes.values)
+    if (is_long | np.isin(codes.values, range(-9, 0))).all():
+        if is_long.any() and (codes[is_long].total > 1 or -codes.values[0] in _NINES):
+            return list(codes.values[is_long])
+        if not is_long.any() and _is_unsigned(rest, codes):
+            return list(codes.values)
+    for last in (-7, -8, -9):
+        codes, rest = column[column.values <= last], column[column.values > last]
+        is_set = last in codes.values and codes.values[0] == -9 and np.isin(codes.values, (-7, -8, -9)).all()
+        if is_set and rest.values[0] >= -5 and rest.values[-1] < 100 and _ends_before(-rest, -codes):
+            return list(codes.values)
+    return []
+
+
+def _is_unsigned(rest: _Histogram, codes: _Histogram) -> bool:
+    """Whether the negative single digits do not continue the distribution of the rest, which is not negative."""
+    positive = rest[rest.values > 0]
+    if not len(positive) or np.array_equal(positive.values, (-codes).values):
+        # A signed scale, or a flag that is -1 for true.
+        return False
+    is_quantity = len(positive) >= QUANTITY_VALUES_MIN
+    if is_quantity and positive.quantile(0.05 if codes.total >= 3 else 0) >= 10 * -codes.values[-1]:
+        return True
+    if not np.isin(codes.values, (-1, -7, -8, -9)).any():
+        return False
+    if is_quantity:
+        is_continuous = positive[positive.values % 1 != 0].total >= 0.8 * positive.total and codes.total >= 3
+        ends_abruptly = codes.values[0] == -1 and codes.total >= SPIKE_ROWS_MIN
+        if is_continuous or ends_abruptly:
+            return True
+    is_regular = len(rest) > 1 and np.diff(rest.values[:NEIGHBORS]).min() < rest.values[0] - codes.values[-1]
+    return bool(is_regular) and _ends_before(-rest, -codes)
+
+
+def _spikes(column: _Histogram) -> list[float]:
+    """Codes of three or more digits inside the range, which are far more frequent than the values around them."""
+    spikes = []
+    frequent = np.flatnonzero(column.rows[1:-1] >= SPIKE_ROWS_MIN) + 1
+    for index in frequent[_is_long_code(magnitudes := np.abs(column.values[frequent])) & (magnitudes >= 100)]:
+        around = column[max(0, index - 2 * NEIGHBORS) : index + 2 * NEIGHBORS + 1]
+        others = around[~_is_long_code(np.abs(around.values))]
+        is_inside = len(others) >= QUANTITY_VALUES_MIN and others.values[0] < column.values[index] < others.values[-1]
+        if is_inside and column.rows[index] >= 10 * others.rows.max() and not _has_prices(others):
+            spikes.append(column.values[index])
+    return spikes
+
+
+def _zero_code(name: str, column: _Histogram) -> list[float]:
+    """0 in a clinical measurement. Only the name tells it from the true 0 of a dose or a wage."""
+    if column.values[0] != 0 or not _NEVER_ZERO.fullmatch("".join(name_words(name))):
+        return []
+    rest = column[1:]
+    if not len(rest):
+        return [0.0] * (column.total >= SPIKE_ROWS_MIN)
+    # The cholesterol in food has values down to 0.
+    is_detached = rest.values[0] > 1 and rest.quantile(0.02) >= rest.quantile(0.5) / 4
+    return [0.0] * bool(is_detached and (len(rest) >= QUANTITY_VALUES_MIN or rest.values[0] >= 10))
