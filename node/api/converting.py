@@ -83,6 +83,7 @@ def _convert_table(
     options: dict[str, Any] = {
         "columns": [*rules.drop, *rules.column, *(column.name for column in columns)],
         "texts": {column.name: column.categories for column in columns if column.type == "text"},
+        "numbers": [column.name for column in columns if column.type != "text" and column.name not in rules.column],
         "read_as": parse_read_as(read_as),
     }
     rows = open_rows(source, **options)

@@ -1,5 +1,6 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
+import shlex
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -203,6 +204,7 @@ class Data:
         holders = await sharing_api.choose_holders(replicas)
         vault = await session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
+        _require_known_kind(source, (await session.client.status())["protocol"])
         require_none(description_problems(label, purpose, published_columns(source.columns)))
         for note in source.notes:
             session.say(note)
@@ -356,6 +358,15 @@ def _delete_orphans(vault: Vault) -> list[OrphanCleanup]:
     except (Busy, VersionDamaged):
         # With corrupt metadata, we can't tell which chunks are still referenced.
         return []
+
+
+def _require_known_kind(source: Source, protocol: int) -> None:
+    if not sharing.is_known_kind(source.kind, protocol):
+        convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
+        raise InvalidArgument(
+            f"a {source.root.suffix} file needs protocol version {sharing.STATISTICAL_KINDS_SINCE}, but the network "
+            f"has {protocol}. Vote for it with lepton network upgrade, or convert it first: {shlex.join(convert)}"
+        )
 
 
 def _add(

@@ -307,7 +307,7 @@ class Jobs:
         Args:
             job: The job's id or a unique prefix.
             data: A file or folder to train on. A table outside the member's folder is first encrypted into the vault,
-                or copied unencrypted to `data/` if the vault cannot hold it, as with Excel workbooks and on macOS.
+                or copied unencrypted to `data/` if the vault cannot hold it, as on macOS.
             data_set: A data set in the vault to train on, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             accept_range: Names of columns to allow even though most of their values are outside the job's range.

@@ -144,7 +144,7 @@ class Studies:
         Args:
             study: The study's id or a unique prefix.
             data: A table. One outside the member's folder is first encrypted into the vault,
-                or copied unencrypted to `data/` if the vault cannot hold it, as with Excel workbooks and on macOS.
+                or copied unencrypted to `data/` if the vault cannot hold it, as on macOS.
             data_set: A data set in the vault, instead of `data`.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             read_as: Overrides for parsing the table, like the `--read-as` option.

@@ -12,5 +12,12 @@ TABLE_KINDS: Mapping[str, str] = {
     ".ndjson": "jsonl",
     ".xlsx": "xlsx",
     ".xlsm": "xlsx",
+    ".sav": "sav",
+    ".zsav": "sav",
+    ".dta": "dta",
+    ".sas7bdat": "sas7bdat",
+    ".xpt": "xpt",
 }
 """`csv` covers delimited text with any separator."""
+STATISTICAL_KINDS: Mapping[str, str] = {"sav": "SPSS", "dta": "Stata", "sas7bdat": "SAS", "xpt": "SAS transport"}
+"""The kinds that statistical packages write, with the names of their formats. Lepton only reads them."""

@@ -169,7 +169,7 @@ def approve(
         typer.Option(
             help="The file or folder to train on. "
             "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
-            "cannot hold it, as with Excel workbooks and on macOS."
+            "cannot hold it, as on macOS."
         ),
     ] = "",
     dataset: Annotated[

@@ -47,7 +47,9 @@ def new(
     label: Annotated[
         str | None, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")
     ] = None,
-    table: Annotated[str | None, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")] = None,
+    table: Annotated[
+        str | None, typer.Argument(help="Your data: a CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file.")
+    ] = None,
     arguments: ScriptArguments = None,
     event: Annotated[
         str | None,

@@ -49,8 +49,8 @@ def predict(
     data: Annotated[
         Path,
         typer.Option(
-            help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns, not preprocessed. "
-            "For a program with `load_data`, any file or folder that it reads."
+            help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
+            "preprocessed. For a program with `load_data`, any file or folder that it reads."
         ),
     ],
     version: VersionArgument = "",
@@ -296,7 +296,8 @@ def export(
 def features(
     context: typer.Context,
     data: Annotated[
-        Path, typer.Option(help="A CSV, Excel, Parquet or JSON Lines file with the model's input columns.")
+        Path,
+        typer.Option(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns."),
     ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The .parquet file to write.")],
     version: VersionArgument = "",

@@ -37,7 +37,10 @@ commands = typer.Typer(
 
 @commands.command()
 def new(
-    table: Annotated[Path, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file to infer the schema from.")],
+    table: Annotated[
+        Path,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file to infer the schema from."),
+    ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The schema file to write.")] = Path("schema.toml"),
     name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
     read_as: ReadAs = None,

@@ -46,7 +46,9 @@ def _repeated(metavar: str, help: str) -> Any:
 @commands.command()
 def new(
     context: typer.Context,
-    table: Annotated[Path, typer.Argument(help="Your data: a CSV, Excel, Parquet or JSON Lines file.")],
+    table: Annotated[
+        Path, typer.Argument(help="Your data: a CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file.")
+    ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The study file to write.")] = Path("study.toml"),
     name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
     owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
@@ -109,7 +111,7 @@ def approve(
         typer.Option(
             help="Your table. "
             "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
-            "cannot hold it, as with Excel workbooks and on macOS."
+            "cannot hold it, as on macOS."
         ),
     ] = "",
     dataset: Annotated[

@@ -30,7 +30,8 @@ def add_to(data: typer.Typer) -> None:
 def check(
     context: typer.Context,
     table: Annotated[
-        str, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file, or a data set in your vault.")
+        str,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
     ],
     schema: Schema,
     version: Annotated[
@@ -70,7 +71,8 @@ def check(
 def convert(
     context: typer.Context,
     table: Annotated[
-        str, typer.Argument(help="A CSV, Excel, Parquet or JSON Lines file, or a data set in your vault.")
+        str,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
     ],
     conversions: Annotated[
         Path | None,

@@ -37,6 +37,8 @@ class DraftColumn:
     """The types that match every value so far, the narrowest first."""
     counts: Counter[str] | None = field(default_factory=Counter)
     """Row count per distinct value; None if there are too many values."""
+    meaning: str = ""
+    """The file's description of the column."""
 
     @property
     def type(self) -> str:
@@ -70,7 +72,7 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     """
     if rows.broken is not None:
         raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it")
-    columns = {name: DraftColumn(name) for name in rows.names}
+    columns = {name: DraftColumn(name, meaning=rows.meanings.get(name, "")) for name in rows.names}
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             _update_column(columns[name], plain(cells))

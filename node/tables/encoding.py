@@ -61,13 +61,23 @@ def text_pieces(source: TableSource, encoding: str) -> Iterator[tuple[bytes, int
             try:
                 yield decoder.decode(piece).encode(), read
             except UnicodeError as error:
-                raise TableError(f"{source.name} has text that is not {encoding}: {_ADVICE}") from error
+                raise TableError(f"{source.name} has text that is not {encoding}: {ENCODING_ADVICE}") from error
 
 
-_ADVICE = (
+ENCODING_ADVICE = (
     "save it as UTF-8, or specify its encoding with --read-as encoding=NAME "
     "(such as encoding=cp1250 or encoding=mac_roman)"
 )
+
+
+def decode_undeclared(content: bytes) -> str:
+    """Decode one text as UTF-8, or else as Windows-1252 if that looks plausible. Raises `UnicodeError`."""
+    try:
+        return content.decode()
+    except UnicodeDecodeError:
+        if _MOJIBAKE.search(text := content.decode(_WESTERN)):
+            raise
+        return text
 
 
 def _detect_bomless_utf_16(head: bytes) -> str | None:
@@ -92,7 +102,7 @@ def _detect_8_bit_encoding(source: TableSource, file: BinaryIO) -> str:
         if not decoder.getstate()[0]:
             return "utf-8"
     if seen_utf_8:
-        raise TableError(f"{source.name} mixes UTF-8 with another encoding: {_ADVICE}")
+        raise TableError(f"{source.name} mixes UTF-8 with another encoding: {ENCODING_ADVICE}")
     file.seek(0)
     while piece := file.read(PIECE_BYTES):
         try:
@@ -100,5 +110,5 @@ def _detect_8_bit_encoding(source: TableSource, file: BinaryIO) -> str:
         except UnicodeDecodeError:
             is_garbled = True
         if is_garbled:
-            raise TableError(f"{source.name} has text that is neither UTF-8 nor Windows-1252: {_ADVICE}")
+            raise TableError(f"{source.name} has text that is neither UTF-8 nor Windows-1252: {ENCODING_ADVICE}")
     return _WESTERN

@@ -1,7 +1,7 @@
 """Types for batches of raw rows, before their cells are parsed."""
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -61,6 +61,10 @@ class RawTable:
     """Missing-value markers that, judging by the file, also apply to text columns."""
     select: "Callable[[tuple[str, ...]], RawTable] | None" = None
     """Returns a table of some columns, if the format can read them without the others."""
+    meanings: Mapping[str, str] = field(default_factory=dict)
+    """The file's descriptions of its columns."""
+    value_labels: Mapping[str, Mapping[float | str, str]] = field(default_factory=dict)
+    """For each column whose cells are value labels, the label of each code. These cells are never reinterpreted."""
 
 
 class BrokenRows:
@@ -85,6 +89,11 @@ class BrokenRows:
         """Return the rows added since the last call, in ascending order."""
         rows, self._pending = tuple(self._pending), []
         return rows
+
+
+def listed(names: Sequence[str], noun: str = "columns") -> str:
+    """The first few names, for a note."""
+    return ", ".join(names[:5]) + (f" and {len(names) - 5} more {noun}" if len(names) > 5 else "")
 
 
 def text_batch(

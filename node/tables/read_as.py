@@ -12,6 +12,7 @@ from node.tables.matching import match_names
 HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE. May be repeated."
 )
 
@@ -31,6 +32,8 @@ class ReadAs:
     """The sheet of a workbook; if None, the first visible one with a table."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
+    codes: bool = False
+    """Whether to ignore value labels."""
     missing: tuple[tuple[str, str], ...] = ()
     """(column, code) for each code that means missing."""
     real: tuple[tuple[str, float], ...] = ()
@@ -62,6 +65,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, encoding=value)
             case "unit", _ if value.strip() and not any(map(str.isdecimal, value)):
                 read_as = replace(read_as, units=(*read_as.units, value.strip()))
+            case "codes", "":
+                read_as = replace(read_as, codes=True)
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
             case "excel-date", _ if value:

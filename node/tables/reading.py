@@ -1,4 +1,4 @@
-"""Reads text files, workbooks, JSON Lines and Parquet files in batches, from disk or from the vault.
+"""Reads a table of any supported format in batches, from disk or from the vault.
 
 Reading takes two passes: the first infers the format of numbers, dates and missing values, and the second yields the
 rows in standard form. Cells stored as text stay text. Rows are numbered from 1, starting below the header. An
@@ -8,12 +8,12 @@ unreadable row is reported and skipped, but keeps its number. Memory use is inde
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
-from types import MappingProxyType
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
+from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.column_hints import ColumnHints, resolve_hints
 from node.tables.declared_codes import without_codes
 from node.tables.delimited import read_delimited
@@ -23,8 +23,9 @@ from node.tables.jsonlines import read_json_lines
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
-from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable
+from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
 from node.tables.workbook import read_workbook
@@ -49,13 +50,18 @@ class Rows:
     """Like `batches`, for some of the columns, without inferring their format again."""
     is_columnar: bool
     """Whether `reread` skips the other columns in the file."""
+    meanings: Mapping[str, str] = field(default_factory=dict)
+    """The variable labels of an SPSS, Stata or SAS file."""
+    value_labels: Mapping[str, Mapping[float | str, str]] = field(default_factory=dict)
+    """For each column in which value labels replace the codes, the label of each code."""
 
 
 def open_rows(
     source: TableSource,
     *,
     columns: Sequence[str] = (),
-    texts: Mapping[str, Collection[str]] = MappingProxyType({}),
+    texts: Mapping[str, Collection[str]] | None = None,
+    numbers: Collection[str] | None = None,
     only: bool = False,
     read_as: ReadAs = AUTO_DETECT,
 ) -> Rows:
@@ -64,8 +70,14 @@ def open_rows(
     `columns` are the names that a schema or job expects; a column that differs only in spelling is renamed to match.
     `texts` maps those that must be read as text to values that never count as missing. With `only`, all other columns
     are ignored, whatever they contain.
+
+    A column with value labels is read as labels or as codes, whichever match its values in `texts`, and as codes if it
+    is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`.
     """
-    table = _read(source, read_as)
+    if numbers is None:
+        numbers = () if texts is None else [name for name in columns if name not in texts]
+    texts = texts or {}
+    table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
@@ -73,6 +85,7 @@ def open_rows(
     scan = _scan(table, hints)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
+    notations |= dict.fromkeys(table.value_labels, Notation())
     selected = [name for name in selected if name not in table.unnamed or notations[name].type != "null"]
     ambiguities = [f"column {name}, {notations[name].ambiguity}" for name in selected if notations[name].ambiguity]
     if ambiguities:
@@ -103,17 +116,30 @@ def open_rows(
 
     batches = _batches(table, notations, names, scan, dates)
     return Rows(
-        tuple(names.values()), types, batches, tuple(notes), scan.count, scan.broken, reread, bool(table.select)
+        tuple(names.values()),
+        types,
+        batches,
+        tuple(notes),
+        scan.count,
+        scan.broken,
+        reread,
+        bool(table.select),
+        {names[name]: meaning for name, meaning in table.meanings.items() if name in names},
+        {names[name]: labels for name, labels in table.value_labels.items() if name in names},
     )
 
 
 def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:
     """Return the column names without scanning the rows. Raises `TableError`."""
-    table = _read(source, read_as)
+    if source.kind in STATISTICAL_KINDS:
+        return variable_names(source, read_as)
+    table = _read(source, read_as, {}, ())
     return tuple(name for name in table.names if name != table.index_column)
 
 
-def _read(source: TableSource, read_as: ReadAs) -> RawTable:
+def _read(
+    source: TableSource, read_as: ReadAs, texts: Mapping[str, Collection[str]], numbers: Collection[str]
+) -> RawTable:
     match source.kind:
         case "csv":
             table = read_delimited(source, read_as)
@@ -121,6 +147,8 @@ def _read(source: TableSource, read_as: ReadAs) -> RawTable:
             table = read_workbook(source, read_as)
         case "jsonl":
             table = read_json_lines(source)
+        case kind if kind in STATISTICAL_KINDS:
+            table = read_statistical_file(source, read_as, texts, numbers)
         case _:
             table = read_parquet(source)
     if not read_as.units:
@@ -143,23 +171,19 @@ def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: R
     notes = []
     for mark, style in ((",", "decimal commas"), (".", "decimal points and thousands separators")):
         if affected := [name for name in columns if notations[name].decimal == mark]:
-            notes.append(f"numbers are read with {style} in {_listed(affected)}")
+            notes.append(f"numbers are read with {style} in {listed(affected)}")
     if read_as.decimal is None and (affected := [name for name in columns if notations[name].follows_others]):
         notes.append(
-            f"numbers such as 1.234 in {_listed(affected)} are read with a decimal point, like the other columns"
+            f"numbers such as 1.234 in {listed(affected)} are read with a decimal point, like the other columns"
         )
     for order, style in (("dmy", "day first"), ("mdy", "month first")):
         if affected := [name for name in columns if notations[name].day_order == order]:
-            notes.append(f"dates are read with the {style} in {_listed(affected)}")
+            notes.append(f"dates are read with the {style} in {listed(affected)}")
     for name in columns:
         if gaps := notations[name].gaps:
             texts = ", ".join(map(repr, gaps))
             notes.append(f"{texts} in {name} is read as a missing value (first in row {min(gaps.values())})")
     return notes
-
-
-def _listed(names: Sequence[str]) -> str:
-    return ", ".join(names[:5]) + (f" and {len(names) - 5} more columns" if len(names) > 5 else "")
 
 
 @dataclass(slots=True)

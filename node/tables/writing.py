@@ -18,7 +18,7 @@ from openpyxl import Workbook
 from pyarrow import csv, parquet
 
 from node.base.atomic_files import atomic_write
-from node.base.table_formats import TABLE_KINDS
+from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
 from node.tables.errors import TableError
 from node.tables.excel import excel_cell
 from node.tables.formulas import escape_formulas
@@ -52,9 +52,10 @@ def open_writer(path: Path, *, escape: bool = True) -> Iterator[TableWriter]:
 
     `escape=False` leaves formulas in a CSV file as they are: for a program's input, which no spreadsheet opens.
     """
-    kind = TABLE_KINDS.get(path.suffix.lower())
+    writable = {suffix: kind for suffix, kind in TABLE_KINDS.items() if kind not in STATISTICAL_KINDS}
+    kind = writable.get(path.suffix.lower())
     if kind is None:
-        raise TableError(f"{path} has an unsupported extension: it must end in {', '.join(TABLE_KINDS)}")
+        raise TableError(f"{path} has an unsupported extension: it must end in {', '.join(writable)}")
     if path.exists():
         raise TableError(f"{path} already exists: choose another name")
     with atomic_write(path) as file:

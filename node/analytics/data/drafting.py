@@ -143,7 +143,16 @@ def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entr
         cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
         why_not = _why_unusable(name, cells, rows.types[name])
         entries[name] = _Entry(None, why_not) if why_not else judge(_summarize(name, cells))
+        entries[name] = _with_event_last(entries[name], rows.value_labels.get(name, {}))
     return rows, entries
+
+
+def _with_event_last(entry: _Entry, labels: Mapping[float | str, str]) -> _Entry:
+    """Order the value labels of 0 and 1 by code. The second level is the event, so "Died" must follow "Survived"."""
+    column = entry.column
+    if isinstance(column, CategoricalColumn) and set(labels) == {0, 1} and set(column.levels) == set(labels.values()):
+        return replace(entry, column=column.model_copy(update={"levels": tuple(dict.fromkeys((labels[0], labels[1])))}))
+    return entry
 
 
 def _draft(

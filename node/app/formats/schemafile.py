@@ -11,7 +11,8 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.app.formats.checks.data import schema_problems
 from node.base.errors import ExplainedError, describe_errors
-from node.ledger.contracts.schemas import TYPES, Register, SchemaColumn
+from node.ledger.contracts.contract import is_text
+from node.ledger.contracts.schemas import TEXT_CHARACTERS_MAX, TYPES, Register, SchemaColumn
 
 if TYPE_CHECKING:
     from node.tables import DraftColumn
@@ -135,13 +136,19 @@ def _decimal(bound: Bound | None) -> str | None:
     return None if bound is None else str(bound)
 
 
+def _one_line(text: str) -> str:
+    """The text in a form that the ledger accepts."""
+    safe = "".join(character if is_text(character, 1) else " " for character in text)
+    return " ".join(safe.split())[:TEXT_CHARACTERS_MAX]
+
+
 def _draft_column(column: "DraftColumn") -> str:
     lines = [
         "[[column]]",
         f"name = {quoted(column.name)}",
         f"type = {quoted(column.type)}",
         'unit = ""',
-        'meaning = ""',
+        f"meaning = {quoted(_one_line(column.meaning))}",
         "required = true",
         f"nullable = {'true' if column.missing else 'false'}"
         + (f"    # {column.missing:,} of {column.values + column.missing:,} are missing" if column.missing else ""),

@@ -134,6 +134,8 @@ def draft_from_rows(
     rows = open_rows(source, read_as=choice)
     label = _column_named(path.name, label, rows.names)
     event = _event_named(path.name, event, label, rows.names)
+    if event is not None and rows.value_labels:
+        rows = open_rows(source, numbers=(label, event), read_as=choice)
     batches = []
     for batch in rows.batches:
         if batch.broken:

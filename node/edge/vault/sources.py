@@ -13,8 +13,8 @@ from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import find_images, require_readable_images
 
 WORKBOOK = "xlsx"
-KINDS = {extension: kind for extension, kind in TABLE_KINDS.items() if kind != WORKBOOK} | {".npz": "npz"}
-"""The type for each file name extension. Each must be in `sharing.KINDS`, or the ledger rejects the data set."""
+KINDS = {**TABLE_KINDS, ".npz": "npz"}
+"""The type for each file name extension. The ledger accepts no `WORKBOOK`, so only `unparsed_source` returns one."""
 IMAGES = "images"
 """The type of a folder of images."""
 COLUMNS_MAX = 4_096
@@ -85,14 +85,15 @@ def open_source(path: Path) -> Source:
     if path.is_dir():
         return _images(path)
     kind = KINDS.get(path.suffix.lower())
-    if TABLE_KINDS.get(path.suffix.lower()) == WORKBOOK:
+    if kind == WORKBOOK:
         parquet_path = path.with_suffix(".parquet")
         raise SourceRefused(
             f"{path} is an Excel workbook, which cannot be added directly. Convert it first: "
             f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(parquet_path)])}"
         )
     if kind is None:
-        raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(KINDS)}, or a folder of images")
+        extensions = [extension for extension in KINDS if KINDS[extension] != WORKBOOK]
+        raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(extensions)}, or a folder of images")
     try:
         size = path.stat().st_size
         if size == 0:

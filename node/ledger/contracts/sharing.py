@@ -32,6 +32,8 @@ from node.ledger.contracts.contract import Call, Context, Contract, Examples, Me
 NAME = "sharing"
 
 KINDS = frozenset({"csv", "parquet", "jsonl", "npz", "images"})
+STATISTICAL_KINDS = frozenset({"sav", "dta", "sas7bdat", "xpt"})
+STATISTICAL_KINDS_SINCE = 3
 TEXT_CHARACTERS_MAX = 500
 """Maximum length of a label or purpose."""
 COLUMNS_MAX = 512
@@ -52,7 +54,7 @@ class Description:
     """The metadata that the owner publishes about a data set. It stays public to all members."""
 
     kind: str
-    """One of `KINDS`."""
+    """One of `KINDS` or `STATISTICAL_KINDS`."""
     label: str
     purpose: str
     """What the data may be used for, as free text."""
@@ -195,7 +197,7 @@ def _register(context: Context, call: Register) -> None:
         raise Rejected("bad-name", "A data set's name is 1 to 63 of a-z, 0-9, '.', '-' and '_'.")
     data = f"{context.org}/{call.name}"
     if call.description is not None:
-        _check_description(call.description)
+        _check_description(call.description, context.protocol)
         _check_schema(context, call.description.schema)
     previous = data_set(context, data)
     if previous is not None and previous.commitment == call.commitment:
@@ -213,9 +215,14 @@ def _register(context: Context, call: Register) -> None:
     context.emit("registered", encode(call))
 
 
-def _check_description(description: Description) -> None:
+def is_known_kind(kind: str, protocol: int) -> bool:
+    """Whether a data set of this kind can be registered under this protocol version."""
+    return kind in KINDS or (kind in STATISTICAL_KINDS and protocol >= STATISTICAL_KINDS_SINCE)
+
+
+def _check_description(description: Description, protocol: int) -> None:
     is_valid = (
-        description.kind in KINDS
+        is_known_kind(description.kind, protocol)
         and is_text(description.label, TEXT_CHARACTERS_MAX, lines=True)
         and is_text(description.purpose, TEXT_CHARACTERS_MAX, lines=True)
         and 0 <= description.plain_bytes < SIZE_MAX

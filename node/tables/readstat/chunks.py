@@ -1,0 +1,233 @@
+"""Splits SPSS, Stata and SAS files into chunks that pyreadstat parses independently.
+
+pyreadstat's own chunking (`row_offset`) parses everything before a chunk again, except in Stata and uncompressed SPSS
+files, which takes quadratic time. So the other formats are cut into small files with the same header. This module only
+finds the row boundaries. It also detects damage that pyreadstat would ignore.
+
+Every function raises `ValueError` or `struct.error` for a damaged file.
+"""
+
+import io
+import struct
+import sys
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import BinaryIO
+
+_READ_BYTES = 1 << 20
+_SAV_HEADER_BYTES = 176
+_SAV_PADDING, _SAV_END, _SAV_LITERAL = 0, 252, 253
+"""Bytecodes. They come in groups of eight, followed by eight bytes for each literal."""
+_XPT_RECORD_BYTES = 80
+_XPT_MEMBER = b"HEADER RECORD*******MEMB"
+_SAS_PAGE_TYPE, _SAS_DATA, _SAS_MIXED, _SAS_INDEX, _SAS_HAS_DELETED = 0x0F00, 0x0100, 0x0200, 0x9000, 0x0080
+_SAS_TRUNCATED, _SAS_COMPRESSED = 1, 4
+_SAS_SIGNATURES = frozenset({0xF7F7F7F7, 0xF6F6F6F6, 0xFFFFFC00, 0xFFFFFBFE, *range(0xFFFFFFF8, 1 << 32)})
+"""How the subheaders with metadata begin. Any other subheader is a row."""
+
+
+class UnsupportedFileError(ValueError):
+    """An intact file that would be misread. The message says what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chunk:
+    """Some rows of a complete file."""
+
+    file: BinaryIO
+    rows: int
+    offset: int = 0
+    """How many of the file's rows precede them."""
+
+
+def by_offset(file: BinaryIO, rows: int, chunk_rows: int) -> Iterator[Chunk]:
+    """Chunks of the unchanged file."""
+    return (Chunk(file, min(chunk_rows, rows - start), start) for start in range(0, rows, chunk_rows))
+
+
+def sav_chunks(file: BinaryIO, data_start: int, chunk_rows: int) -> Iterator[Chunk]:
+    """Chunks of an SPSS file, as described in the PSPP Developers Guide, "System File Format"."""
+    file.seek(0)
+    header = bytearray(file.read(data_start))
+    order = "<" if header[64] else ">"
+    (compression,) = struct.unpack_from(f"{order}i", header, 72)
+    width = _sav_width(header, order)
+    if compression:
+        pieces = _inflated(file, order) if compression == 2 else iter(lambda: file.read(_READ_BYTES), b"")
+        parts = _split_bytecode(pieces, width * chunk_rows)
+    else:
+        blocks = iter(lambda: file.read(8 * width * chunk_rows), b"")
+        parts = ((block, -(-len(block) // 8)) for block in blocks)
+    header[:4] = b"$FL2"
+    struct.pack_into(f"{order}i", header, 72, min(compression, 1))
+    (declared,) = struct.unpack_from(f"{order}i", header, 80)
+    remaining = declared if declared >= 0 else sys.maxsize
+    for data, cells in parts:
+        rows = min(cells // width, remaining)
+        remaining -= rows
+        if cells % width and remaining:
+            raise ValueError("it ends within a row")
+        if rows:
+            struct.pack_into(f"{order}i", header, 80, rows)
+            yield Chunk(io.BytesIO(header + data), rows)
+        if not remaining:
+            return
+
+
+def _sav_width(header: bytearray, order: str) -> int:
+    """The number of 8-byte cells in a row. Each has a variable record; the header's own count is unreliable."""
+    position, width = _SAV_HEADER_BYTES, 0
+    while struct.unpack_from(f"{order}i", header, position) == (2,):
+        width += 1
+        has_label, missing_values = struct.unpack_from(f"{order}ii", header, position + 8)
+        position += 32
+        if has_label:
+            position += 4 + -(-struct.unpack_from(f"{order}I", header, position)[0] // 4) * 4
+        position += 8 * abs(missing_values)
+    return max(1, width)
+
+
+def _inflated(file: BinaryIO, order: str) -> Iterator[bytes]:
+    """The bytecode of a .zsav file, which is a series of zlib streams."""
+    _, trailer_start, _ = struct.unpack(f"{order}qqq", file.read(24))
+    stream, data = zlib.decompressobj(), b""
+    while data := data or file.read(max(0, min(_READ_BYTES, trailer_start - file.tell()))):
+        stream = zlib.decompressobj() if stream.eof else stream
+        try:
+            yield stream.decompress(data, _READ_BYTES)
+        except zlib.error as error:
+            raise ValueError("its compressed data is corrupt") from error
+        data = stream.unused_data if stream.eof else stream.unconsumed_tail
+    if file.tell() != trailer_start:
+        raise ValueError("it ends within its compressed data")
+
+
+def _split_bytecode(pieces: Iterator[bytes], cells_max: int) -> Iterator[tuple[bytes, int]]:
+    """Yield (bytecode, its number of cells). All but the last have `cells_max` cells."""
+    data, position, cells = bytearray(), 0, 0
+    for piece in pieces:
+        data += piece
+        while position + 8 <= len(data):
+            codes = data[position : position + 8]
+            if is_last := _SAV_END in codes:
+                codes = codes[: codes.index(_SAV_END)]
+            end = position + 8 + 8 * codes.count(_SAV_LITERAL)
+            if end > len(data):
+                break
+            more = len(codes) - codes.count(_SAV_PADDING)
+            if cells + more > cells_max:
+                # A chunk can end within a group. Both sides get a group of their own, filled with padding.
+                used = codes.replace(bytes([_SAV_PADDING]), b"")
+                own, rest = used[: cells_max - cells], used[cells_max - cells :] + bytes([_SAV_END] * is_last)
+                cut = position + 8 + 8 * own.count(_SAV_LITERAL)
+                yield bytes(data[:position] + own.ljust(8, b"\0") + data[position + 8 : cut]), cells_max
+                data, position, cells = rest.ljust(8, b"\0") + data[cut:], 0, 0
+                continue
+            position, cells = end, cells + more
+            if is_last:
+                yield bytes(data[:position]), cells
+                return
+    yield bytes(data[:position]), cells
+    if position != len(data):
+        raise ValueError("it ends within a row")
+
+
+def xpt_chunks(file: BinaryIO, data_start: int, size_bytes: int, chunk_rows: int, row_bytes: int) -> Iterator[Chunk]:
+    """Chunks of a SAS transport file (SAS technical paper TS-140). It has no row count, and is padded with blanks."""
+    rows, rest = divmod(size_bytes - data_start, row_bytes)
+    file.seek(max(data_start, size_bytes - max(rest, _XPT_RECORD_BYTES - 1)))
+    tail = file.read()
+    padding = len(tail) - len(tail.rstrip(b" "))
+    rows -= max(0, padding - rest) // row_bytes
+    file.seek(0)
+    header, previous = file.read(data_start), b""
+    for start in range(0, rows, chunk_rows):
+        part = min(chunk_rows, rows - start)
+        data = file.read(part * row_bytes)
+        if _XPT_MEMBER in previous + data:
+            raise UnsupportedFileError("has several data sets: export the one that you need to a file of its own")
+        previous = data[-len(_XPT_MEMBER) :]
+        # pyreadstat drops blank rows at the end of a file, so another row follows them.
+        yield Chunk(io.BytesIO(header + data + bytes(row_bytes)), part)
+    if size_bytes % _XPT_RECORD_BYTES or padding < rest or rest >= _XPT_RECORD_BYTES:
+        raise ValueError("it ends within a row")
+
+
+def sas_chunks(file: BinaryIO, rows: int, chunk_rows: int) -> Iterator[Chunk]:
+    """Chunks of a .sas7bdat file. Each has the pages with metadata, and a run of pages with rows."""
+    layout = _SasLayout.of(file)
+    pages = [layout.contents(layout.page(file, index)) for index in range(layout.pages)]
+    if sum(page_rows for page_rows, _ in pages) != rows:
+        # Some writers don't count a page's rows. pyreadstat can still find them.
+        yield from by_offset(file, rows, chunk_rows)
+        return
+    metadata = [index for index, (_, has_metadata) in enumerate(pages) if has_metadata]
+    run: list[int] = []
+    run_rows = 0
+    for index, (page_rows, _) in enumerate(pages):
+        run += [index] if page_rows else []
+        run_rows += page_rows
+        if run and (run_rows >= chunk_rows or index == len(pages) - 1):
+            offset = sum(pages[other][0] for other in metadata if other < run[0])
+            yield Chunk(layout.file_of(file, sorted({*metadata, *run})), run_rows, offset)
+            run, run_rows = [], 0
+
+
+@dataclass(frozen=True, slots=True)
+class _SasLayout:
+    order: str
+    word: str
+    """The `struct` format of offsets and lengths."""
+    header_bytes: int
+    page_bytes: int
+    pages: int
+    pages_position: int
+    """Where the header has the number of pages."""
+
+    @classmethod
+    def of(cls, file: BinaryIO) -> "_SasLayout":
+        file.seek(0)
+        header = file.read(256)
+        order, word = "<" if header[37] else ">", "Q" if header[32] == 0x33 else "I"
+        position = 200 if header[35] == 0x33 else 196
+        header_bytes, page_bytes, pages = struct.unpack_from(f"{order}II{word}", header, position)
+        return cls(order, word, header_bytes, page_bytes, pages, position + 8)
+
+    def page(self, file: BinaryIO, index: int) -> bytes:
+        file.seek(self.header_bytes + index * self.page_bytes)
+        if len(page := file.read(self.page_bytes)) != self.page_bytes:
+            raise ValueError("it ends within a page")
+        return page
+
+    def contents(self, page: bytes) -> tuple[int, bool]:
+        """Return (the number of rows on the page, whether it has metadata)."""
+        word_bytes = struct.calcsize(self.word)
+        type_, blocks, subheaders = struct.unpack_from(f"{self.order}HHH", page, 4 * word_bytes)
+        if type_ & _SAS_HAS_DELETED and type_ & _SAS_PAGE_TYPE in (_SAS_DATA, _SAS_MIXED):
+            raise UnsupportedFileError(
+                "still contains deleted rows, which would be read as data: copy it in SAS with a DATA step"
+            )
+        if type_ & _SAS_PAGE_TYPE == _SAS_DATA:
+            return blocks, False
+        if type_ & _SAS_INDEX:
+            return 0, False
+        rows, has_metadata = blocks - subheaders if type_ & _SAS_PAGE_TYPE == _SAS_MIXED else 0, False
+        pointers = page[4 * word_bytes + 8 :][: 3 * word_bytes * subheaders]
+        pointer = f"{self.order}2{self.word}BB{word_bytes - 2}x"
+        for offset, length, compression, may_be_row in struct.iter_unpack(pointer, pointers):
+            if not length or compression == _SAS_TRUNCATED:
+                continue
+            if compression == _SAS_COMPRESSED or (
+                may_be_row and struct.unpack_from(f"{self.order}I", page, offset)[0] not in _SAS_SIGNATURES
+            ):
+                rows += 1
+            else:
+                has_metadata = True
+        return rows, has_metadata
+
+    def file_of(self, file: BinaryIO, pages: list[int]) -> BinaryIO:
+        file.seek(0)
+        header = bytearray(file.read(self.header_bytes))
+        struct.pack_into(f"{self.order}{self.word}", header, self.pages_position, len(pages))
+        return io.BytesIO(b"".join([header, *(self.page(file, index) for index in pages)]))

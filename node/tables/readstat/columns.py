@@ -1,0 +1,129 @@
+"""Decides how each variable is read, from all of its values, and converts its chunks accordingly."""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.tables.matching import fold
+from node.tables.readstat.dates import DateFormat, as_iso_text, is_in_range
+from node.tables.readstat.parser import Variable
+from node.tables.typed import typed
+
+_EXACT_INTEGER_MAX = float(1 << 53)
+_UNLABELLED_MAX = 1_000
+"""How many distinct values without a label are remembered."""
+_IBM_ZERO = 16.0**-65
+"""What some programs make of a zero in a SAS transport file: 5.4e-79."""
+
+
+@dataclass(slots=True)
+class Column:
+    """A variable, and what its values have shown so far."""
+
+    variable: Variable
+    date: DateFormat | None
+    missing_codes: Collection[str] = ()
+    """What the user declared as missing: codes or labels."""
+    has_values: bool = False
+    is_whole: bool = True
+    has_invalid_dates: bool = False
+    used_labels: dict[float | str, str] = field(default_factory=dict)
+    unlabelled: set[float | str] = field(default_factory=set)
+    """Some values without a label, if the variable has labels."""
+    is_labelled: bool = False
+    """Whether labels replace the codes. See `choose_labels`."""
+
+    def cleaned(self, values: Any) -> Any:
+        """The stored values without rounding artifacts, and without the declared codes that `converted` would hide."""
+        if self.variable.storage == "float" and self.date is None:
+            # 0.1 is stored as 0.10000000149. The shortest text that identifies the float32 is what the user entered.
+            shortest = values.cast(pa.float32()).cast(pa.string()).cast(pa.float64())
+            values = pc.if_else(pc.equal(values, pc.floor(values)), values, shortest)
+        if self.variable.storage == "double":
+            values = pc.if_else(pc.equal(values, _IBM_ZERO), 0.0, values)
+        if self.missing_codes and (self.variable.value_labels or self.date):
+            declared = set(map(_key, self.missing_codes))
+            labels = self.variable.value_labels
+            codes = [
+                code
+                for code in pc.unique(values).drop_null().to_pylist()
+                if _key(code) in declared or (code in labels and _key(labels[code]) in declared)
+            ]
+            values = pc.if_else(pc.is_in(values, pa.array(codes, values.type)), None, values)
+        return values
+
+    def update(self, values: Any) -> None:
+        """Take note of the next `cleaned` values."""
+        values = values.drop_null()
+        if not len(values):
+            return
+        self.has_values = True
+        if self.date is not None:
+            self.has_invalid_dates |= not is_in_range(values, self.date)
+        elif self.is_whole and self.variable.storage != "string":
+            is_whole = pc.and_(pc.equal(values, pc.floor(values)), pc.less_equal(pc.abs(values), _EXACT_INTEGER_MAX))
+            self.is_whole = pc.all(is_whole).as_py()
+        if labels := self.variable.value_labels:
+            distinct = pc.unique(values)
+            has_label = pc.is_in(distinct, pa.array(list(labels), values.type))
+            self.used_labels |= {code: labels[code] for code in distinct.filter(has_label).to_pylist()}
+            others = distinct.filter(pc.invert(has_label))
+            self.unlabelled.update(others[: max(0, _UNLABELLED_MAX - len(self.unlabelled))].to_pylist())
+
+    @property
+    def meaningful_labels(self) -> Mapping[float | str, str]:
+        """The labels in use, except those that only repeat their code, in the order of their codes."""
+        return {code: label for code, label in sorted(self.used_labels.items()) if _key(code) != _key(label)}
+
+    def choose_labels(self, categories: Collection[str], *, is_number: bool) -> None:
+        """Decide between codes and labels, given what a job, study or schema expects of this column.
+
+        Members must agree even if their rows differ, so an expectation comes before the rule for a file on its own.
+        """
+        labels = self.meaningful_labels
+        if self.date is not None or not labels:
+            return
+        known = set(map(_key, categories))
+        by_label = sum(_key(label) in known for label in labels.values())
+        by_code = sum(_key(code) in known for code in labels)
+        # A measurement has few labels, such as 999 = "Refused", or the ends of a scale.
+        is_categorical = not self.unlabelled and 2 * len(labels) > len(self.used_labels)
+        if by_label != by_code:
+            self.is_labelled = by_label > by_code
+        elif is_number:
+            # With 1 = "Yes" and 2 = "No", or 1 = "0" and 2 = "5", the labels are the values.
+            are_values = _are("boolean", labels.values()) or (is_categorical and _are("number", labels.values()))
+            self.is_labelled = are_values and not self._are_own_truth_values(labels)
+        else:
+            self.is_labelled = is_categorical or self.variable.storage == "string"
+
+    def _are_own_truth_values(self, labels: Mapping[float | str, str]) -> bool:
+        """Whether the codes say the same as the labels, as with 0 = "No" and 1 = "Yes"."""
+        return typed("boolean", pa.array(list(labels.values())))[0].to_pylist() == list(labels)
+
+    def converted(self, values: Any) -> Any:
+        """The cells for `cleaned` values."""
+        if not self.has_values:
+            return pa.nulls(len(values), pa.string())
+        if self.date is not None:
+            return as_iso_text(values, self.date)
+        cells = values.cast(pa.int64()) if self.is_whole and self.variable.storage != "string" else values
+        if not self.is_labelled:
+            return cells
+        positions = pc.index_in(values, pa.array(list(self.used_labels), values.type))
+        return pc.coalesce(pa.array(list(self.used_labels.values())).take(positions), cells.cast(pa.string()))
+
+
+def _key(value: float | str) -> str:
+    """Equal for the spellings of a code or label, such as 1 and "1.0"."""
+    try:
+        return repr(float(value) + 0.0)
+    except ValueError:
+        return fold(str(value))
+
+
+def _are(schema_type: str, texts: Iterable[str]) -> bool:
+    return not pc.any(typed(schema_type, pa.array(list(texts)))[1]).as_py()

@@ -1,0 +1,203 @@
+"""Calls pyreadstat, and returns a file's variables and its stored values as Arrow arrays."""
+
+import codecs
+import io
+import struct
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, BinaryIO
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.base.table_formats import STATISTICAL_KINDS
+from node.tables.encoding import ENCODING_ADVICE, decode_undeclared
+from node.tables.errors import TableError
+from node.tables.readstat.chunks import Chunk, UnsupportedFileError, by_offset, sas_chunks, sav_chunks, xpt_chunks
+from node.tables.sources import TableSource
+
+CHUNK_CELLS = 1 << 20
+"""pyreadstat needs 32 bytes for each number. Every eight bytes of a text count as a cell."""
+_FUNCTIONS = {"sav": "read_sav", "dta": "read_dta", "sas7bdat": "read_sas7bdat", "xpt": "read_xport"}
+_BYTES = "ISO-8859-1"
+"""Maps every byte to one character, so that Python can decode the text later."""
+_XPT_COLUMNS_MAX = 128
+"""For each call: pyreadstat allocates 100,000 rows for every column of a transport file."""
+_STRL_BYTES = 256
+"""The assumed length of a Stata text of unlimited length."""
+_DTA_TAGS = b"<stata_dta>", b"</stata_dta>"
+
+
+@dataclass(frozen=True, slots=True)
+class Variable:
+    """A column, as the file describes it."""
+
+    name: str
+    label: str
+    format: str
+    """The display format, such as `F8.2` or `%td`."""
+    storage: str
+    """`string`, `double`, `float`, or an integer type."""
+    value_labels: Mapping[float | str, str]
+    is_decoded: bool
+    """Whether pyreadstat decodes the values as UTF-8 whatever it is told, as it does with Stata's strL."""
+
+
+class StatisticalFile:
+    """An SPSS, Stata or SAS file. Raises `TableError`, and any error from reading the source."""
+
+    def __init__(self, source: TableSource, encoding: str | None = None) -> None:
+        try:
+            import pyreadstat
+        except ImportError as error:
+            raise TableError(
+                f"{source.name} is in {STATISTICAL_KINDS[source.kind]} format, which needs pyreadstat. "
+                "Install the extra: pip install '.[readstat]'"
+            ) from error
+        self._source = source
+        self._function = getattr(pyreadstat, _FUNCTIONS[source.kind])
+        self._errors = (pyreadstat.ReadstatError, pyreadstat.PyreadstatError)
+        with source.open() as file, self._reporting_damage():
+            self._encoding = encoding or self._declared_encoding(file)
+            self._metadata = metadata = self._call(file, metadataonly=True, encoding=_BYTES)[1]
+            self._data_start = file.tell()
+            if not metadata.column_names or None in metadata.column_names:
+                raise ValueError("it has no variables")
+            if source.kind == "dta":
+                _require_end_tag(file)
+        self.variables = tuple(map(self._variable, metadata.column_names))
+
+    def chunks(self) -> Iterator[list[Any]]:
+        """Yield the values of each variable, as `double` or `string`. All kinds of missing values are null."""
+        count, declared = 0, self._metadata.number_rows
+        with self._source.open() as file, self._reporting_damage():
+            for chunk in self._split(file):
+                yield self._parse(chunk)
+                count += chunk.rows
+            if declared is not None and count != declared:
+                raise ValueError(f"it has {count:,} of its {declared:,} rows")
+
+    def _split(self, file: BinaryIO) -> Iterator[Chunk]:
+        widths = self._metadata.variable_storage_width.values()
+        chunk_rows = max(1, 8 * CHUNK_CELLS // sum(max(8, width or _STRL_BYTES) for width in widths))
+        match self._source.kind:
+            case "sav":
+                return sav_chunks(file, self._data_start, chunk_rows)
+            case "xpt":
+                return xpt_chunks(file, self._data_start, self._source.size_bytes, chunk_rows, max(1, sum(widths)))
+            case "sas7bdat":
+                return sas_chunks(file, self._metadata.number_rows, chunk_rows)
+            case _:
+                return by_offset(file, self._metadata.number_rows, chunk_rows)
+
+    def _parse(self, chunk: Chunk) -> list[Any]:
+        names = self._metadata.column_names
+        step = _XPT_COLUMNS_MAX if self._source.kind == "xpt" else len(names)
+        columns: list[Any] = []
+        for start in range(0, len(names), step):
+            part = names[start : start + step] if step < len(names) else None
+            options = {"row_offset": chunk.offset, "row_limit": chunk.rows, "usecols": part}
+            values = self._call(chunk.file, encoding=_BYTES, **options)[0].values()
+            columns += map(self._array, self.variables[start : start + step], values)
+        if len(columns) != len(names) or any(len(column) != chunk.rows for column in columns):
+            raise ValueError("some rows are incomplete")
+        return columns
+
+    def _array(self, variable: Variable, values: list[Any]) -> Any:
+        if variable.storage != "string":
+            return pa.array(values, pa.float64(), from_pandas=True)
+        texts = pa.array(values, pa.string())
+        if not variable.is_decoded and pc.all(pc.string_is_ascii(texts)).as_py() is False:
+            texts = pa.array([text and self._decode(text) for text in values], pa.string())
+        return pc.if_else(pc.equal(texts, ""), None, texts)
+
+    def _variable(self, name: str) -> Variable:
+        metadata = self._metadata
+        storage = metadata.readstat_variable_types[name]
+        # In a numeric variable, a text key is an extended missing value such as .a.
+        labels = {
+            self._decode(code) if isinstance(code, str) else float(code): self._decode(label).strip()
+            for code, label in metadata.variable_value_labels.get(name, {}).items()
+            if isinstance(code, str) == (storage == "string") and label.strip()
+        }
+        label = self._decode(metadata.column_names_to_labels[name] or "")
+        display, is_strl = metadata.original_variable_types[name] or "", not metadata.variable_storage_width[name]
+        return Variable(self._decode(name), label, display, storage, labels, is_strl)
+
+    def _declared_encoding(self, file: BinaryIO) -> str | None:
+        try:
+            declared = self._call(file, metadataonly=True)[1].file_encoding
+        except (*self._errors, UnicodeError):
+            # Either the text is not in that encoding, or the next call reports the damage.
+            return None
+        try:
+            return None if declared is None else codecs.lookup(declared.replace("WINDOWS-", "cp")).name
+        except LookupError:
+            raise TableError(f"{self._source.name} has the unknown encoding {declared}: {ENCODING_ADVICE}") from None
+
+    def _decode(self, text: str) -> str:
+        if text.isascii():
+            return text
+        content = text.encode(_BYTES)
+        try:
+            if self._encoding is None:
+                return decode_undeclared(content)
+            # SAS and SPSS cut a text at its width, even within a character. This drops the incomplete character.
+            return codecs.getincrementaldecoder(self._encoding)().decode(content)
+        except UnicodeError as error:
+            expected = f"not {self._encoding}" if self._encoding else "neither UTF-8 nor Windows-1252"
+            raise TableError(f"{self._source.name} has text that is {expected}: {ENCODING_ADVICE}") from error
+
+    def _call(self, file: BinaryIO, **options: Any) -> tuple[dict[str, list[Any]], Any]:
+        file.seek(0)
+        reader = _Reader(file)
+        try:
+            values, metadata = self._function(reader, output_format="dict", disable_datetime_conversion=True, **options)
+        finally:
+            if reader.error is not None:
+                raise reader.error
+        return values, metadata
+
+    @contextmanager
+    def _reporting_damage(self) -> Iterator[None]:
+        source = self._source
+        try:
+            yield
+        except UnsupportedFileError as error:
+            raise TableError(f"{source.name} {error}") from error
+        except UnicodeError as error:
+            raise TableError(
+                f"{source.name} is damaged, or has long text (strL) that is not UTF-8: export it again as Unicode"
+            ) from error
+        except (*self._errors, ValueError, OverflowError, IndexError, struct.error) as error:
+            raise TableError(
+                f"{source.name} is damaged, or not in {STATISTICAL_KINDS[source.kind]} format ({error}): "
+                "copy or export it again"
+            ) from error
+
+
+class _Reader:
+    """Remembers why a read failed. pyreadstat discards the exception, even one from the vault or from Ctrl-C."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self.seek, self.tell = file.seek, file.tell
+        self.error: BaseException | None = None
+
+    def read(self, size: int) -> bytes:
+        try:
+            return self._file.read(size)
+        except BaseException as error:
+            self.error = error
+            # pyreadstat treats its own error code as a successful read in some places, but never an empty read.
+            return b""
+
+
+def _require_end_tag(file: BinaryIO) -> None:
+    first, last = _DTA_TAGS
+    file.seek(0)
+    if file.read(len(first)) == first:
+        file.seek(-2 * len(last), io.SEEK_END)
+        if last not in file.read():
+            raise ValueError("its end is missing")

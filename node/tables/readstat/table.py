@@ -1,0 +1,105 @@
+"""Presents an SPSS, Stata or SAS file as a table with the cells that its CSV export would have."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from node.tables.column_hints import resolve_hints
+from node.tables.matching import match_names
+from node.tables.raw import BATCH_CELLS, Batch, RawTable, listed
+from node.tables.read_as import ReadAs
+from node.tables.readstat.columns import Column
+from node.tables.readstat.dates import date_format, is_ignored
+from node.tables.readstat.parser import StatisticalFile
+from node.tables.sources import TableSource
+
+CACHE_BYTES_MAX = 32 << 20
+"""A smaller table is parsed only once."""
+
+
+def variable_names(source: TableSource, read_as: ReadAs) -> tuple[str, ...]:
+    """The column names, without parsing the rows. Raises `TableError`."""
+    return tuple(variable.name for variable in StatisticalFile(source, read_as.encoding).variables)
+
+
+def read_statistical_file(
+    source: TableSource, read_as: ReadAs, texts: Mapping[str, Collection[str]], numbers: Collection[str]
+) -> RawTable:
+    """Open a file and scan its values. See `open_rows` for `texts` and `numbers`. Raises `TableError`."""
+    file = StatisticalFile(source, read_as.encoding)
+    names = tuple(variable.name for variable in file.variables)
+    missing = resolve_hints(source.name, names, read_as).missing
+    columns = [
+        Column(
+            variable,
+            None if variable.storage == "string" else date_format(source.kind, variable.format),
+            missing.get(variable.name, ()),
+        )
+        for variable in file.variables
+    ]
+    count, chunks = _scan(file, columns)
+    expected = match_names([*texts, *numbers], names)
+    for name, column in zip(names, columns, strict=True):
+        if not read_as.codes:
+            column.choose_labels(texts.get(expected.get(name, name), ()), is_number=expected.get(name) in numbers)
+
+    def batches() -> Iterator[Batch]:
+        size, done = max(1, min(1 << 14, BATCH_CELLS // len(names))), 0
+        for chunk in chunks():
+            converted = [column.converted(values) for column, values in zip(columns, chunk, strict=True)]
+            whole = pa.RecordBatch.from_arrays(converted, names=names)
+            for start in range(0, len(whole), size):
+                cells = whole.slice(start, size)
+                rows = np.arange(done + 1, done + 1 + len(cells), dtype=np.int64)
+                done += len(cells)
+                yield Batch(rows, cells, (), source.size_bytes * done // count)
+
+    return RawTable(
+        names,
+        batches,
+        tuple(_notes(source.kind, columns, read_as)),
+        meanings={variable.name: variable.label for variable in file.variables if variable.label},
+        value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
+    )
+
+
+def _scan(file: StatisticalFile, columns: Sequence[Column]) -> tuple[int, Callable[[], Iterator[list[Any]]]]:
+    """Show all values to the columns. Returns (the number of rows, a function that yields the values again)."""
+
+    def parse() -> Iterator[list[Any]]:
+        for chunk in file.chunks():
+            yield [column.cleaned(values) for column, values in zip(columns, chunk, strict=True)]
+
+    count, size_bytes = 0, 0
+    cache: list[list[Any]] = []
+    for chunk in parse():
+        for column, values in zip(columns, chunk, strict=True):
+            column.update(values)
+        count += len(chunk[0])
+        size_bytes += sum(values.nbytes for values in chunk)
+        cache = [*cache, chunk] if size_bytes <= CACHE_BYTES_MAX else []
+    return count, cache.__iter__ if size_bytes <= CACHE_BYTES_MAX else parse
+
+
+def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterator[str]:
+    if labelled := [column.variable.name for column in columns if column.is_labelled]:
+        yield f"value labels replace the codes in {listed(labelled)}; to keep the codes, pass --read-as codes"
+    for column in columns:
+        name, labels = column.variable.name, column.meaningful_labels
+        if column.is_labelled and len(set(labels.values())) < len(labels):
+            yield f"column {name} has several codes with the same label, which are read as one category"
+        if labels and not column.is_labelled and not read_as.codes:
+            shown = [f"{str(code).removesuffix('.0')} = {label!r}" for code, label in labels.items()]
+            yield f"column {name} is read without its value labels ({listed(shown, 'labels')})"
+        if column.has_invalid_dates:
+            yield f"column {name} has a date format, but values outside the years 1 to 9999, which stay numbers"
+    ignored = [
+        f"{column.variable.name} ({column.variable.format!r})"
+        for column in columns
+        if column.date is None and is_ignored(file_kind, column.variable.format)
+    ]
+    if ignored:
+        cause = "" if file_kind == "dta" else "; Lepton doesn't read SAS format catalogs (.sas7bcat)"
+        yield f"the stored values are read, without their format, in {listed(ignored)}{cause}"
