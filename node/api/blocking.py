@@ -52,20 +52,21 @@ def connect(
     return blocking(member)
 
 
-def local_stats(data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = ()) -> Any:
+def local_stats(data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()) -> Any:
     """Return the queries of `member.stats` for a local file. They need no member, and no disclosure rule applies.
 
     Args:
         data: The table.
         read_as: Overrides for parsing it, like the `--read-as` option.
         missing: Its missing codes, each as `COLUMN=CODE`.
+        real: Values that only look like missing codes, each as `COLUMN=VALUE`.
 
     Example::
 
         lepton.local_stats("rows.csv").glm("disease ~ age + sex", family="binomial")
     """
     return blocking(
-        Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing)
+        Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing, real=real)
     )
 
 

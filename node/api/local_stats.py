@@ -10,7 +10,7 @@ from node.analytics.data.choices import Choices, parse_choices
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import local_plan
-from node.analytics.data.reading import read_rows
+from node.analytics.data.reading import describe_suspected, read_rows
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.spec.names import listed
@@ -25,7 +25,7 @@ from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.app.formats.studyfile import read_study_file
-from node.tables import TableSource, column_names, file_source
+from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
 
 
@@ -35,12 +35,12 @@ class LocalStats(Queries):
     `study` is optional here. It may be a study file or an id, whose levels, missing codes and cohorts then apply.
     """
 
-    def __init__(self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str]) -> None:
+    def __init__(self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str], real: Sequence[str] = ()) -> None:
         self._session = session
         self._data = session.find_file(data)
         self._options = tuple(read_as)
         self._read_as = parse_read_as(read_as)
-        self._choices = parse_choices(missing=missing)
+        self._choices = parse_choices(missing=missing, real=real)
 
     async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
         if cohort is not None and not study:
@@ -53,12 +53,16 @@ class LocalStats(Queries):
         from node.api.models import read_model
         from node.api.validation import validate_file
 
-        if study or self._choices.missing:
-            raise InvalidArgument("a model has its own columns and missing codes: remove --study and --missing")
-        content = await read_model(self._session, model)
+        if study:
+            raise InvalidArgument("a model has its own columns and missing codes: remove --study")
+        missing, real = (
+            [f"{name}={value}" for name, values in pairs.items() for value in values]
+            for pairs in (self._choices.missing, self._choices.real)
+        )
+        content, hints = await read_model(self._session, model, (*self._options, *code_hints(missing, real)))
         folder = self._session.folder
-        result, analysis = await run_in_thread(lambda: validate_file(folder, content, self._data, self._options))
-        return StatsResult(build_report(result, analysis))
+        result, analysis, notes = await run_in_thread(lambda: validate_file(folder, content, self._data, hints))
+        return StatsResult(build_report(result, analysis), notes=notes)
 
     async def _study_plan(self, study: str) -> Plan:
         if study.lower().endswith(".toml"):
@@ -72,8 +76,11 @@ class LocalStats(Queries):
         choices = self._choices
         if declared is None:
             # A flaw in a column that the query doesn't read must not stop it.
-            codes = {name: own for name, own in choices.missing.items() if plan.column(name) and name in query.columns}
-            plan, choices = only_columns(plan, query.columns), Choices(missing=codes)
+            missing, real = (
+                {name: own for name, own in pairs.items() if plan.column(name) and name in query.columns}
+                for pairs in (choices.missing, choices.real)
+            )
+            plan, choices = only_columns(plan, query.columns), Choices(missing=missing, real=real)
         rows = read_rows(source, plan, choices, self._read_as)
         if isinstance(query, Glm) and query.family == "poisson":
             # The report can warn about codes only if the plan has them as levels.
@@ -86,7 +93,7 @@ class LocalStats(Queries):
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
-        notes = tuple(rows.notes)
+        notes = (*rows.notes, *describe_suspected(rows.suspected))
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
             notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)
         return StatsResult(build_report(result, analysis), notes=notes)

@@ -55,12 +55,12 @@ class Stats(Queries):
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    def on_file(self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = ()) -> "LocalStats":
+    def on_file(self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
         from node.api.local_stats import LocalStats
 
-        return LocalStats(self._session, Path(data), read_as, missing)
+        return LocalStats(self._session, Path(data), read_as, missing, real)
 
     async def list(self, study: str = "") -> builtins.list[QuerySummary]:
         """List a study's most recent queries, newest first."""

@@ -132,6 +132,7 @@ class Studies:
         basis: str = "",
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
+        real: Sequence[str] = (),
         omit: Sequence[str] = (),
         drop_incomplete: Sequence[str] = (),
         drop_undeclared: Sequence[str] = (),
@@ -149,13 +150,15 @@ class Studies:
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: This site's own missing codes, each as `COLUMN=CODE`.
+            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
             omit: Columns that count as missing in every row.
             drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
             drop_undeclared: Columns whose rows with an undeclared level are dropped from the whole study.
             trim_cohorts: False vetoes a cohort that would isolate a few rows. By default, it loses a few more rows.
 
         Raises:
-            DaemonRefused: The data doesn't fit the plan. The message lists each problem with its remedy.
+            DaemonRefused: The data doesn't fit the plan, or has a suspected missing code that is neither declared nor
+                confirmed. The message lists each problem with its remedy.
         """
         from node.api.study_text import disclosures
 
@@ -167,6 +170,7 @@ class Studies:
             basis=basis,
             read_as=read_as,
             missing=missing,
+            real=real,
             omit=omit,
             drop_incomplete=drop_incomplete,
             drop_undeclared=drop_undeclared,

@@ -23,8 +23,8 @@ def validation_query(job: Job) -> Validate:
     return Validate(job=job["id"], task=target.task, outcome=target.outcome)
 
 
-def validate_file(folder: Path, model: bytes, data: Path, read_as: Sequence[str] = ()) -> tuple[Result, Analysis]:
-    """Validate a model file on all rows of `data`. Blocks; raises `LearnerError`, `AnalyticsError`.
+def validate_file(folder: Path, model: bytes, data: Path, read_as: Sequence[str] = ()) -> tuple[Result, Analysis, tuple[str, ...]]:
+    """Validate a model file on all rows of `data`, with notes. Blocks; raises `LearnerError`, `AnalyticsError`.
 
     `folder` is the member's. It is read only for a custom program, which must be allowed there.
     """
@@ -40,4 +40,4 @@ def validate_file(folder: Path, model: bytes, data: Path, read_as: Sequence[str]
         scores = one_shot.row_scores(local_learner(folder), model, data, read_as)
     query = Validate(cohort="all rows", job=hashlib.sha256(model).hexdigest(), task=target.task, outcome=target.outcome)
     analysis = Analysis(Plan.model_construct(columns={}, cohorts={}), query, (data.name,), is_protected=False)
-    return run_locally(analysis, [frame_of(scores.labels, scores.predictions)], rules=False), analysis
+    return run_locally(analysis, [frame_of(scores.labels, scores.predictions)], rules=False), analysis, scores.notes

@@ -42,6 +42,10 @@ Data = Annotated[Path | None, typer.Option(help="Run on this local file instead.
 Missing = Annotated[
     list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
 ]
+Real = Annotated[
+    list[str] | None,
+    typer.Option(metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."),
+]
 Out = Annotated[
     list[Path] | None,
     typer.Option(
@@ -61,13 +65,14 @@ class _Source:
 
     data: Path | None
     missing: Sequence[str] | None
+    real: Sequence[str] | None
     read_as: Sequence[str] | None
 
     def queries(self, member: Member) -> "Queries":
         if self.data is not None:
-            return member.stats.on_file(self.data, read_as=self.read_as or (), missing=self.missing or ())
-        if self.missing or self.read_as:
-            raise CommandError("--missing and --read-as apply only to --data; a study declares its missing codes")
+            return member.stats.on_file(self.data, read_as=self.read_as or (), missing=self.missing or (), real=self.real or ())
+        if self.missing or self.real or self.read_as:
+            raise CommandError("--missing, --real and --read-as apply only to --data; a study declares its missing codes")
         return member.stats
 
 
@@ -78,6 +83,7 @@ def count(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -86,7 +92,7 @@ def count(
 
     Example: lepton stats count
     """
-    _run(context, _Source(data, missing, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json)
+    _run(context, _Source(data, missing, real, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json)
 
 
 @commands.command()
@@ -98,6 +104,7 @@ def table1(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -106,7 +113,7 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    source = _Source(data, missing, read_as)
+    source = _Source(data, missing, real, read_as)
     _run(context, source, lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort), out, json)
 
 
@@ -119,6 +126,7 @@ def crosstab(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -127,7 +135,7 @@ def crosstab(
 
     Example: lepton stats crosstab sex disease
     """
-    source = _Source(data, missing, read_as)
+    source = _Source(data, missing, real, read_as)
     _run(context, source, lambda stats: stats.crosstab(row, column, study=study, cohort=cohort), out, json)
 
 
@@ -140,6 +148,7 @@ def histogram(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -148,7 +157,7 @@ def histogram(
 
     Example: lepton stats histogram age --by sex --out age.svg
     """
-    source = _Source(data, missing, read_as)
+    source = _Source(data, missing, real, read_as)
     _run(context, source, lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort), out, json)
 
 
@@ -163,6 +172,7 @@ def glm(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -175,7 +185,7 @@ def glm(
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.glm(formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort)
 
-    _run(context, _Source(data, missing, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, read_as), fit, out, json)
 
 
 @commands.command()
@@ -191,6 +201,7 @@ def km(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -203,7 +214,7 @@ def km(
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort)
 
-    _run(context, _Source(data, missing, read_as), estimate, out, json)
+    _run(context, _Source(data, missing, real, read_as), estimate, out, json)
 
 
 @commands.command()
@@ -219,6 +230,7 @@ def cox(
     cohort: Cohort = None,
     data: Data = None,
     missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -231,7 +243,7 @@ def cox(
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.cox(formula, ties=ties, event_level=event_level, ref=_references(ref), study=study, cohort=cohort)
 
-    _run(context, _Source(data, missing, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, read_as), fit, out, json)
 
 
 @commands.command()
@@ -240,6 +252,8 @@ def validate(
     model: Annotated[str, typer.Argument(help="A finished training job's id, or a prefix. With --data, also a file.")],
     study: Study = "",
     data: Data = None,
+    missing: Missing = None,
+    real: Real = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -248,7 +262,7 @@ def validate(
 
     Example: lepton stats validate 3f9a --out calibration.svg
     """
-    _run(context, _Source(data, None, read_as), lambda stats: stats.validate(model, study=study), out, json)
+    _run(context, _Source(data, missing, real, read_as), lambda stats: stats.validate(model, study=study), out, json)
 
 
 @commands.command()

@@ -24,7 +24,7 @@ from node.cli.common import (
     report,
     write_out,
 )
-from node.cli.draft_options import ReadAs
+from node.cli.draft_options import ReadAs, Real
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -121,6 +121,7 @@ def approve(
         str, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
     ] = "",
     missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "A missing code that only your data has.")] = None,
+    real: Real = None,
     omit: Annotated[list[str] | None, _repeated("COLUMN", "Treat all of this column as missing.")] = None,
     drop_incomplete: Annotated[
         list[str] | None, _repeated("COLUMN", "Drop the rows that lack this column from the whole study.")
@@ -144,6 +145,8 @@ def approve(
     Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
     the study's queries without asking. The ledger records your row count and which of your columns have missing values.
 
+    It stops if a value looks like an undeclared missing code, until you pass --missing or --real.
+
     For an amendment, omit the data to reuse that of your earlier approval, with its options.
 
     Example: lepton study approve 5be1 --data rows.csv
@@ -153,6 +156,7 @@ def approve(
         "basis": basis,
         "read_as": read_as or (),
         "missing": missing or (),
+        "real": real or (),
         "omit": omit or (),
         "drop_incomplete": drop_incomplete or (),
         "drop_undeclared": drop_undeclared or (),

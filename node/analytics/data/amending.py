@@ -10,7 +10,7 @@ import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
 from node.analytics.data.grids import cut_points, parse_grid
-from node.analytics.data.reading import LevelReader, NumberReader, are_counts, means_missing, read_columns
+from node.analytics.data.reading import LevelReader, NumberReader, are_counts, describe_suspected, means_missing, read_columns, suspected_codes
 from node.analytics.data.values import (
     in_r_order,
     merged_spellings,
@@ -124,8 +124,10 @@ def fit_to_data(
 
     A level with fewer than k rows is not added, because the plan is public.
     """
-    notes: list[str] = []
-    for name, reader in read_columns(source, plan, choices, read_as)[1].items():
+    readers = read_columns(source, plan, choices, read_as)[1]
+    suspected = suspected_codes(readers, choices, read_as)
+    notes = [f"your approval will stop: {problem}" for problem in describe_suspected(suspected)]
+    for name, reader in readers.items():
         if isinstance(reader, NumberReader) and reader.first_off_grid is not None:
             resolution = resolution_of(reader.values)
             # The new grid must contain the old one, which other sites fit.
@@ -138,9 +140,11 @@ def fit_to_data(
         if isinstance(reader, LevelReader) and reader.undeclared:
             plan = _with_levels_of(plan, reader, notes)
         # The drafting site may have had no values.
-        if isinstance(reader, NumberReader) and not reader.column.cuts and (cuts := cut_points(reader.values, plan.k)):
-            plan = _changed(plan, name, cuts=cuts)
-            notes.append(f"{name}: added cut points")
+        if isinstance(reader, NumberReader) and not reader.column.cuts:
+            is_suspected = np.isin(reader.values, [code.value for code in suspected if code.column == name])
+            if cuts := cut_points(reader.values[~is_suspected], plan.k):
+                plan = _changed(plan, name, cuts=cuts)
+                notes.append(f"{name}: added cut points")
     return plan, tuple(notes)
 
 

@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Sequence
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import Strict, is_name
 
 
@@ -12,6 +13,8 @@ class Choices(Strict):
 
     missing: dict[str, tuple[str, ...]] = {}
     """This site's own missing codes, by column."""
+    real: dict[str, tuple[str, ...]] = {}
+    """Values that only look like missing codes, by column."""
     omit: tuple[str, ...] = ()
     """Columns that count as missing in every row, and need not exist."""
     drop_incomplete: tuple[str, ...] = ()
@@ -28,14 +31,18 @@ NO_CHOICES = Choices()
 def parse_choices(
     *,
     missing: Sequence[str] = (),
+    real: Sequence[str] = (),
     omit: Sequence[str] = (),
     drop_incomplete: Sequence[str] = (),
     drop_undeclared: Sequence[str] = (),
     trim_cohorts: bool | None = None,
 ) -> Choices:
     """Parse the options' values. Raises `AnalyticsError`."""
+    if texts := [text for text in real if as_number(text.rpartition("=")[2]) is None]:
+        raise AnalyticsError(f"invalid --real {texts[0]!r}: write COLUMN=VALUE, where the value is a number")
     return Choices(
         missing=by_column("--missing", "CODE", missing),
+        real=by_column("--real", "VALUE", real),
         omit=tuple(omit),
         drop_incomplete=tuple(drop_incomplete),
         drop_undeclared=tuple(drop_undeclared),

@@ -17,18 +17,17 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.analytics.data.amending import cohort_name
+from node.analytics.data.choices import option
 from node.analytics.data.grids import cut_points, time_grid
 from node.analytics.data.reading import parse_numbers, require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
-    OTHER_ROWS_MIN,
     in_r_order,
-    is_code,
     is_marker,
     merged_spellings,
+    number_text,
     resolution_of,
     spelling_key,
-    suspected_codes,
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
@@ -50,12 +49,14 @@ from node.analytics.spec.plan import (
     Plan,
     parse_plan,
 )
-from node.tables import DraftColumn, Rows, TableSource, as_text, open_rows, plain, typed
+from node.tables import DraftColumn, Rows, TableSource, as_text, find_missing_codes, open_rows, plain, typed
 from node.tables.identifiers import is_named_as_count, name_words, why_code, why_identifier
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 SHARED_LEVELS_MAX = 12
 """A column with more levels is left out if some are rare: every site would need an amendment for it."""
+SPARSE_VALUES = 20
+"""A mostly empty column with fewer values says too little about its levels."""
 TIME_COLUMNS_MAX = 6
 """A time grid takes up to 5 KiB of the plan."""
 SINGLE_COHORTS_MAX = 64
@@ -114,7 +115,7 @@ class _Column:
 
 def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
-    rows, entries = _read(source, read_as, lambda column: _shared(column, k))
+    rows, entries = _read(source, read_as, lambda column: _shared(column, k, read_as.real_in(column.info.name)))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
     ]
@@ -226,7 +227,7 @@ def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
     )
 
 
-def _shared(summary: _Column, k: int) -> _Entry:
+def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     column, cells, numbers = summary.info, summary.cells, summary.numbers
     texts, counts, markers = summary.texts, summary.counts, summary.markers
     # Days of follow-up are often all distinct.
@@ -237,10 +238,11 @@ def _shared(summary: _Column, k: int) -> _Entry:
     has_measurements = 0 < len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
     if 2 * texts.total() >= column.values and not has_measurements:
         return _categorical(column, counts, markers, k)
+    suspected = {number_text(code.value): code.rows for code in find_missing_codes(column.name, numbers, real=real)}
     # A 9 after the levels 1 and 2 is a missing code.
-    codes = Counter({text: rows for text, rows in counts.items() if is_code(text) and float(text) != 0})
+    codes = Counter({text: rows for text, rows in counts.items() if text in suspected})
     levels = counts - codes
-    is_sparse = column.values < min(column.missing, OTHER_ROWS_MIN)
+    is_sparse = column.values < min(column.missing, SPARSE_VALUES)
     if levels and not texts and not is_sparse:
         # A column of zeros is a flag that is never set, unless it has a unit: then it was not measured here.
         is_unmeasured = len(levels) == 1 and (codes or _MEASUREMENT_WORDS & set(name_words(column.name)))
@@ -255,7 +257,7 @@ def _shared(summary: _Column, k: int) -> _Entry:
                 return _categorical(column, counts, markers, k)
     if why_code(column, cells):
         return _categorical(column, counts, markers, k)
-    return _numeric(column, numbers, texts, k)
+    return _numeric(column, numbers, texts, suspected, k)
 
 
 def _is_identifier(column: DraftColumn, cells: Any) -> bool:
@@ -265,12 +267,12 @@ def _is_identifier(column: DraftColumn, cells: Any) -> bool:
     return bool(why_identifier(column, cells, pc.count_distinct(cells).as_py()))
 
 
-def _numeric(column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], k: int) -> _Entry:
+def _numeric(column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], suspected: Mapping[str, int], k: int) -> _Entry:
     is_time = _is_time(column.name)
-    suspected = {code: rows for code, rows in suspected_codes(numbers).items() if not (is_time and code == "0")}
     words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
-    # The approval asks the owner about rare ones.
-    codes = [code for code, rows in (suspected | words).items() if rows >= k][:CODES_MAX]
+    # Fewer than k suspects could be someone's true value, which the public plan must not have.
+    shared = list(suspected) if sum(suspected.values()) >= k else []
+    codes = [*shared, *(word for word, rows in words.items() if rows >= k)][:CODES_MAX]
     numbers = np.where(np.isin(numbers, [float(code) for code in suspected]), np.nan, numbers)
     is_exposure = is_time or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
     entry = NumericColumn(
@@ -281,7 +283,14 @@ def _numeric(column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[s
         missing=tuple(codes),
     )
     comment = f"{listed(codes)} probably means missing; if it is a value, remove it from `missing`" if codes else ""
-    return _Entry(entry, comment, int(np.isnan(numbers).sum()), [comment] if codes else [])
+    notes = [comment] if codes else []
+    if rare := [code for code in suspected if code not in codes]:
+        options = " ".join(option("--missing", column.name, code) for code in rare)
+        notes.append(
+            f"did not declare {listed(rare)}, with fewer than {k} rows here, because the plan is public. "
+            f"If that means missing, approve with {options}"
+        )
+    return _Entry(entry, comment, int(np.isnan(numbers).sum()), notes)
 
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
@@ -298,7 +307,8 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
         and _PLACE_WORDS & set(name_words(column.name)[-1:])
     ):
         return _Entry(None, "other sites probably have other places; to use it, declare the levels of all sites")
-    codes = tuple(code for code, rows in markers.items() if rows >= k or as_number(code) is None)
+    coded_rows = sum(rows for code, rows in markers.items() if as_number(code) is not None)
+    codes = tuple(code for code in markers if coded_rows >= k or as_number(code) is None)
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
     comment = "; ".join(notes)
     if rare:

@@ -23,14 +23,13 @@ from node.analytics.data.values import (
     number_text,
     off_grid,
     spelling_key,
-    suspected_codes,
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import LISTED_MAX, closest, listed
 from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
-from node.tables import Rows, TableSource, as_text, column_names, open_rows, plain, typed
+from node.tables import Rows, SuspectedCode, TableSource, as_text, column_names, describe_codes, find_missing_codes, open_rows, plain, typed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 UNDECLARED_CODE = -2
@@ -49,6 +48,8 @@ class SiteRows:
     kept: NDArray[np.bool_]
     """The rows that the owner did not drop."""
     notes: tuple[str, ...]
+    suspected: tuple[SuspectedCode, ...] = ()
+    """Missing codes that are neither declared nor confirmed as real. `frame` has them as values."""
 
 
 class NumberReader:
@@ -204,12 +205,28 @@ def read_rows(
         kept &= ~is_undeclared
         frame.codes[name][is_undeclared] = MISSING_CODE
     notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
-    return SiteRows(frame, kept, tuple(notes))
+    return SiteRows(frame, kept, tuple(notes), suspected_codes(readers, choices, read_as))
+
+
+def suspected_codes(readers: Mapping[str, Reader], choices: Choices, read_as: ReadAs) -> tuple[SuspectedCode, ...]:
+    """The missing codes in the numeric columns that are neither declared nor confirmed as real."""
+    codes: list[SuspectedCode] = []
+    for name, reader in readers.items():
+        if isinstance(reader, NumberReader):
+            confirmed = [number for text in choices.real.get(name, ()) if (number := as_number(text)) is not None]
+            codes += find_missing_codes(name, reader.values, real={*confirmed, *read_as.real_in(name)})
+    return tuple(codes)
+
+
+def describe_suspected(codes: Sequence[SuspectedCode]) -> list[str]:
+    """One message for all codes, or none. A study's options need a name that has `=` in backticks."""
+    quoted = [replace(code, column=f"`{code.column}`") if "=" in code.column else code for code in codes]
+    return [describe_codes(quoted)] if codes else []
 
 
 def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
     """Read the plan's columns without judging them. An absent column is all missing."""
-    for name in (*choices.missing, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
+    for name in (*choices.missing, *choices.real, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
     wanted = [name for name in plan.columns if name not in choices.omit]
     texts = {name: column.levels for name, column in plan.columns.items() if isinstance(column, CategoricalColumn)}
@@ -289,18 +306,7 @@ def _levels(texts: Sequence[str]) -> str:
 
 
 def _code_notes(reader: Reader) -> list[str]:
-    name = reader.name
-    notes = [f"{name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()]
-    if isinstance(reader, NumberReader):
-        codes = suspected_codes(reader.values)
-        if len(reader.values) and is_code(text := number_text(reader.values[0])):
-            codes |= {text: len(reader.values)} if (reader.values == reader.values[0]).all() else {}
-        notes += [
-            f"{name}: {code} in {rows_text(rows)} looks like a missing code, but is read as a value. "
-            f"If it means missing, pass {option('--missing', name, code)}"
-            for code, rows in codes.items()
-        ]
-    return notes
+    return [f"{reader.name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()]
 
 
 def rows_text(rows: int) -> str:

@@ -15,7 +15,7 @@ from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_rows
-from node.analytics.data.reading import SiteRows, read_rows, rows_text
+from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
@@ -55,6 +55,8 @@ class Site:
     """The columns with missing values in the rows that were not dropped."""
     notes: tuple[str, ...]
     """What the owner should know before approving. They quote values and small counts."""
+    problems: tuple[str, ...] = ()
+    """What prevents a new approval. A study that is already approved keeps running."""
 
     @property
     def rows(self) -> int:
@@ -123,7 +125,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "so the cell rules also apply to its own rows"
         )
     incomplete = tuple(name for name, rows in missing.items() if rows)
-    return Site(plan, frame, choices, kept, missing, vetoes, incomplete, tuple(notes))
+    return Site(plan, frame, choices, kept, missing, vetoes, incomplete, tuple(notes), tuple(describe_suspected(table.suspected)))
 
 
 def _decode(history: Collection[bytes]) -> list[Record]:

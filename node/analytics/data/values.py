@@ -106,33 +106,3 @@ def is_code(text: str) -> bool:
     """Whether a number is a customary missing code, such as 0, -9 or 999."""
     number = as_number(text)
     return number is not None and _CODE.fullmatch(number_text(number)) is not None
-
-
-def suspected_codes(numbers: NDArray[np.float64]) -> dict[str, int]:
-    """The customary missing codes that lie far outside the other values, each with its number of rows."""
-    rest = numbers[~np.isnan(numbers)]
-    codes: dict[str, int] = {}
-    for extreme in (np.min, np.max):
-        ends: dict[str, int] = {}
-        inner = rest
-        # Codes come in runs, such as 997, 998 and 999, of which only the innermost is far from its neighbour.
-        while len(inner) and len(ends) < 3 and is_code(text := number_text(end := extreme(inner))):
-            others = inner[inner != end]
-            ends[text], inner = len(inner) - len(others), others
-            if len(inner) >= OTHER_ROWS_MIN and _stands_out(end, ends[text], inner):
-                codes, rest = codes | ends, inner
-    return codes
-
-
-def _stands_out(code: float, rows: int, others: NDArray[np.float64]) -> bool:
-    least, most = others.min(), others.max()
-    if code < 0 <= least:
-        # -1 may also be the first point of a short scale.
-        return code != -1 or most > 2 * DIGIT_LEVELS_MAX
-    low, high = np.quantile(others, (0.25, 0.75))
-    gap = max(least - code, code - most)
-    if code == 0:
-        # The step from 0 to 1 in a count is no gap.
-        return bool(gap > max(high - low, 1) and high > low)
-    # A long tail has gaps too, but doesn't repeat its last value.
-    return bool(gap > (max(high - low, (most - least) / 4, 1) if rows > 1 else most - least))

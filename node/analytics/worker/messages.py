@@ -35,6 +35,7 @@ class Loaded(Strict):
     incomplete: tuple[str, ...]
     vetoes: dict[str, Rule]
     notes: tuple[str, ...]
+    problems: tuple[str, ...] = ()
 
 
 class Contribute(Strict):

@@ -54,8 +54,8 @@ class Worker:
         if request.again:
             self._loaded = None
         site = self._site(request.table, plan, history)
-        notes = site.notes[:NOTES_MAX]
-        return Loaded(rows=site.rows, incomplete=site.incomplete, vetoes=dict(site.vetoes), notes=notes), ()
+        notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
+        return Loaded(rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems), ()
 
     def _contribute(
         self, request: Contribute, plan: bytes, recipe: bytes, file: bytes, secret: bytes, *history: bytes

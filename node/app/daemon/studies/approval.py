@@ -180,6 +180,7 @@ class StudyApprovals:
             "incomplete": sorted(loaded.incomplete),
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "notes": list(notes),
+            "problems": list(loaded.problems),
         }
         return review, replace(stored, notes=notes)
 

@@ -1,0 +1,53 @@
+"""Reuses the missing-value codes that this member declared or confirmed when it approved a model's job."""
+
+import shlex
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from node.api.errors import InvalidArgument
+from node.app.folder.approved_data import read_selection
+from node.app.folder.settings import Folder
+from node.base.types import Digest
+from node.learning.data.table import label_columns
+from node.learning.spec.recipe import Recipe
+from node.tables import code_hints, parse_read_as
+from node.tables.matching import match_names
+from node.tables.read_as import ReadAs, parse_number
+
+
+def with_approved_codes(
+    folder: Path, job: Digest | None, recipe: Recipe, hints: Sequence[str], note: Callable[[str], None], *, labelled: bool
+) -> tuple[str, ...]:
+    """Return the user's `hints`, and the approval's codes in the model's columns that those don't mention.
+
+    Raises `InvalidArgument`, `TableError` and `LearnerError`.
+    """
+    given = parse_read_as(hints)
+    if recipe.uses_load_data:
+        if given.missing or given.real:
+            raise InvalidArgument("--missing and --real do not apply: this model's program parses the data itself")
+        return tuple(hints)
+    if job is None or (selection := read_selection(Folder(folder).approvals, job)) is None:
+        return tuple(hints)
+    approved = parse_read_as(selection.read_as)
+    names = [column.name for column in recipe.columns]
+    if labelled:
+        names += [name for name in label_columns(recipe) if name != recipe.weight]
+    missing, real = (
+        [
+            f"{name}={value}"
+            for column, value in pairs
+            for name in match_names(names, [column]).values()
+            if not _mentions(given, name, str(value))
+        ]
+        for pairs in (approved.missing, approved.real)
+    )
+    if missing:
+        options = " ".join(f"--missing {shlex.quote(pair)}" for pair in missing)
+        note(f"using {options}, as in your approval of this job. For a value that is real in this file, pass --real")
+    return (*hints, *code_hints(missing, real))
+
+
+def _mentions(given: ReadAs, column: str, value: str) -> bool:
+    codes = [code for name, code in given.missing if match_names([name], [column])]
+    return value in codes or parse_number(value) in given.real_in(column)
