@@ -1,22 +1,28 @@
 """Reuses the missing-value codes that this member declared or confirmed when it approved a model's job."""
 
-import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
 from node.app.folder.approved_data import read_selection
 from node.app.folder.settings import Folder
+from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest
 from node.learning.data.table import label_columns
 from node.learning.spec.recipe import Recipe
-from node.tables import code_hints, parse_read_as
+from node.tables import parse_read_as
 from node.tables.matching import match_names
 from node.tables.read_as import ReadAs, parse_number
 
 
 def with_approved_codes(
-    folder: Path, job: Digest | None, recipe: Recipe, hints: Sequence[str], note: Callable[[str], None], *, labelled: bool
+    folder: Path,
+    job: Digest | None,
+    recipe: Recipe,
+    hints: Sequence[str],
+    note: Callable[[str], None],
+    *,
+    labelled: bool,
 ) -> tuple[str, ...]:
     """Return the user's `hints`, and the approval's codes in the model's columns that those don't mention.
 
@@ -25,7 +31,7 @@ def with_approved_codes(
     given = parse_read_as(hints)
     if recipe.uses_load_data:
         if given.missing or given.real:
-            raise InvalidArgument("--missing and --real do not apply: this model's program parses the data itself")
+            raise InvalidArgument(describe_inapplicable(hints))
         return tuple(hints)
     if job is None or (selection := read_selection(Folder(folder).approvals, job)) is None:
         return tuple(hints)
@@ -43,7 +49,7 @@ def with_approved_codes(
         for pairs in (approved.missing, approved.real)
     )
     if missing:
-        options = " ".join(f"--missing {shlex.quote(pair)}" for pair in missing)
+        options = as_options(code_hints(missing))
         note(f"using {options}, as in your approval of this job. For a value that is real in this file, pass --real")
     return (*hints, *code_hints(missing, real))
 

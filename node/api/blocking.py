@@ -52,7 +52,9 @@ def connect(
     return blocking(member)
 
 
-def local_stats(data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()) -> Any:
+def local_stats(
+    data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
+) -> Any:
     """Return the queries of `member.stats` for a local file. They need no member, and no disclosure rule applies.
 
     Args:

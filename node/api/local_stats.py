@@ -35,7 +35,9 @@ class LocalStats(Queries):
     `study` is optional here. It may be a study file or an id, whose levels, missing codes and cohorts then apply.
     """
 
-    def __init__(self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str], real: Sequence[str] = ()) -> None:
+    def __init__(
+        self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str], real: Sequence[str] = ()
+    ) -> None:
         self._session = session
         self._data = session.find_file(data)
         self._options = tuple(read_as)
@@ -50,7 +52,7 @@ class LocalStats(Queries):
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: they load the learning code.
-        from node.api.models import read_model
+        from node.api.models import read_model, reading_hints
         from node.api.validation import validate_file
 
         if study:
@@ -59,9 +61,12 @@ class LocalStats(Queries):
             [f"{name}={value}" for name, values in pairs.items() for value in values]
             for pairs in (self._choices.missing, self._choices.real)
         )
-        content, hints = await read_model(self._session, model, (*self._options, *code_hints(missing, real)))
-        folder = self._session.folder
-        result, analysis, notes = await run_in_thread(lambda: validate_file(folder, content, self._data, hints))
+        content = await read_model(self._session, model)
+        hints = await reading_hints(
+            self._session, model, content, (*self._options, *code_hints(missing, real)), labelled=True
+        )
+        folder, notes = self._session.folder, list[str]()
+        result, analysis = await run_in_thread(lambda: validate_file(folder, content, self._data, hints, notes.append))
         return StatsResult(build_report(result, analysis), notes=notes)
 
     async def _study_plan(self, study: str) -> Plan:

@@ -17,6 +17,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.read_hints import code_hints
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
@@ -24,6 +25,7 @@ from node.learning.script.layout import Layout
 from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.trees import ESTIMATORS_MAX, Trees
 from node.learning.trees.summary import ForestSummary, summarize
 from node.learning.worker.local_state import local_beside, missed_rounds
@@ -129,7 +131,14 @@ class Models:
         return Model(path, hashlib.sha256(content).hexdigest(), size, json.loads(preprocessing), version, trees)
 
     async def predict(
-        self, model: Path | str, data: Path | str, *, accept_range: Sequence[str] = (), read_as: Sequence[str] = ()
+        self,
+        model: Path | str,
+        data: Path | str,
+        *,
+        accept_range: Sequence[str] = (),
+        read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
     ) -> Predictions:
         """Predict each row of a file, in order.
 
@@ -139,6 +148,8 @@ class Models:
                 that does not exist is looked up in the member's folder.
             accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
+            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.predict import column_descriptions, columns_of
@@ -146,14 +157,16 @@ class Models:
         from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
+        content = await run_in_thread(lambda: _read(path))
+        hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def run_prediction() -> Predictions:
-            content, source = _read(path), self._session.find_file(Path(data))
+            source = self._session.find_file(Path(data))
             predict_fn = predict_in_process
             if _has_custom_program(content):
                 # A custom program runs in a sandboxed subprocess.
                 predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
-            predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=read_as)
+            predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=hints)
             columns = columns_of(predictions, content)
             meanings = {name: meaning for name, meaning in column_descriptions(content).items() if name in columns}
             is_opaque = JobSpec.within(open_model(content)[0]).loads_data
@@ -168,6 +181,8 @@ class Models:
         *,
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
     ) -> ModelReport:
         """Compute a model's metrics with their standard errors, and a classifier's ROC and calibration curves.
 
@@ -177,21 +192,29 @@ class Models:
                 model's job.
             accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
+            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.scoring import report_on
         from node.learning.worker import one_shot
 
         path, version = await self._file_of(model)
+        content = await run_in_thread(lambda: _read(path))
+        # The job's split brings the approval's own hints.
+        named = path if data is None else model
+        hints = await reading_hints(
+            self._session, named, content, (*read_as, *code_hints(missing, real)), labelled=True
+        )
 
         def run_evaluation(source: Path, split: JobSplit | None) -> ModelReport:
-            content, report = _read(path), report_on
+            report = report_on
             if _has_custom_program(content):
                 local = self._local_tensors(path, content)
                 if local == b"" and _excluded_tensors(content):
                     self._session.say("the script's excluded layers are untrained: this member has none for this model")
                 report = partial(one_shot.report_on, local_learner(self._session.folder), local=local)
-            return report(content, source, split, accepted=accept_range, read_as=read_as)
+            return report(content, source, split, accepted=accept_range, read_as=hints)
 
         if data is not None:
             return await run_in_thread(lambda: run_evaluation(self._session.find_file(Path(data)), None))
@@ -208,6 +231,8 @@ class Models:
         rounds: int | None = None,
         learning_rate: float | None = None,
         progress: Callable[[str], None] = lambda _line: None,
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
     ) -> ModelComparison:
         """Fine-tune a job's model on this member's approved rows, and compare it with the shared and a local-only one.
 
@@ -219,6 +244,8 @@ class Models:
             rounds: The most rounds to train each model. Defaults to twice the job's, and at least 20.
             learning_rate: The learning rate for fine-tuning. By default, it is tuned as for the local-only model.
             progress: Called with a line of text after each round.
+            missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
+            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.finetuning import default_rounds, finetune
@@ -248,12 +275,14 @@ class Models:
                 raise InvalidArgument(f"for trees, --rounds must be at most {ESTIMATORS_MAX}, and --learning-rate 1")
             rounds = rounds or min(default_rounds(settings.n_estimators + earlier), ESTIMATORS_MAX)
         search = Search(rounds or default_rounds(job["rounds"] + earlier), learning_rate)
+        content = await run_in_thread(lambda: _read(path))
+        hints = await reading_hints(self._session, path, content, code_hints(missing, real))
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
-            content, train = _read(path), finetune
+            train = finetune
             if _has_custom_program(content):
                 train = partial(one_shot.finetune, local_learner(self._session.folder, show_output=True))
-            comparison, fine_tuned = train(content, source, split, search, progress)
+            comparison, fine_tuned = train(content, source, split, search, progress, hints)
             if out is not None:
                 with atomic_write(Path(out), mode=PRIVATE) as file:
                     file.write(fine_tuned)
@@ -316,6 +345,8 @@ class Models:
         *,
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
     ) -> "pyarrow.Table":
         """Convert raw rows to the input of a tree model's XGBoost export. Pass its `to_pandas()` to XGBoost or SHAP.
 
@@ -325,6 +356,8 @@ class Models:
             out: A .parquet file to which the table is also written.
             accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
+            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
         """
         # Imported lazily: other calls must not load pyarrow.
         from node.learning.export.feature_table import feature_table, write_feature_table
@@ -332,10 +365,12 @@ class Models:
         if out is not None and Path(out).suffix.lower() != ".parquet":
             raise InvalidArgument(f"--out must be a .parquet file, which keeps the columns' types; got {out}")
         path, _ = await self._file_of(model)
+        content = await run_in_thread(lambda: _read(path))
+        hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def convert() -> "pyarrow.Table":
             source = self._session.find_file(Path(data))
-            table = feature_table(_read(path), source, self._session.say, accepted=accept_range, read_as=read_as)
+            table = feature_table(content, source, self._session.say, accepted=accept_range, read_as=hints)
             if out is not None:
                 if Path(out).exists() and Path(out).samefile(source):
                     raise InvalidArgument(f"{out} is the data file itself; write the features to another file")
@@ -420,8 +455,9 @@ class Models:
         return await self._session.client.job(await self._session.find("job", model.partition("/")[0]))
 
     async def _file_of(self, model: Path | str) -> tuple[Path, ModelVersion | None]:
-        if isinstance(model, Path) or str(model).endswith(".safetensors"):
+        if _is_file(model):
             return Path(model), None
+        model = str(model)
         _, version = await self._find(model)
         job = await self._job_of(model)
         if version["path"] is None:
@@ -456,6 +492,24 @@ async def read_model(session: Session, model: Path | str) -> bytes:
     """The contents of a model file, or of the model with this name. Raises `InvalidArgument`."""
     path, _ = await Models(session)._file_of(model)
     return await run_in_thread(lambda: _read(path))
+
+
+async def reading_hints(
+    session: Session, model: Path | str, content: bytes, hints: Sequence[str], *, labelled: bool = False
+) -> tuple[str, ...]:
+    """Check the user's hints. If `model` names a job, add the codes from this member's approval of it."""
+    # Imported lazily: loads pyarrow.
+    from node.api.approved_codes import with_approved_codes
+
+    job = None if _is_file(model) else await session.find("job", str(model).partition("/")[0])
+    recipe = read_preprocessing(open_model(content)[0]).recipe
+    return await run_in_thread(
+        lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
+    )
+
+
+def _is_file(model: Path | str) -> bool:
+    return isinstance(model, Path) or model.endswith(".safetensors")
 
 
 def _has_custom_program(model_file: bytes) -> bool:

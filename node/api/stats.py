@@ -55,7 +55,9 @@ class Stats(Queries):
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    def on_file(self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()) -> "LocalStats":
+    def on_file(
+        self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
+    ) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
         from node.api.local_stats import LocalStats

@@ -1,7 +1,7 @@
 """Builds the `validate` query for a training job, and runs it locally for a model file."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.analytics.queries.local import run_locally
@@ -23,8 +23,14 @@ def validation_query(job: Job) -> Validate:
     return Validate(job=job["id"], task=target.task, outcome=target.outcome)
 
 
-def validate_file(folder: Path, model: bytes, data: Path, read_as: Sequence[str] = ()) -> tuple[Result, Analysis, tuple[str, ...]]:
-    """Validate a model file on all rows of `data`, with notes. Blocks; raises `LearnerError`, `AnalyticsError`.
+def validate_file(
+    folder: Path,
+    model: bytes,
+    data: Path,
+    read_as: Sequence[str] = (),
+    note: Callable[[str], None] = lambda _line: None,
+) -> tuple[Result, Analysis]:
+    """Validate a model file on all rows of `data`. Blocks; raises `LearnerError`, `AnalyticsError`.
 
     `folder` is the member's. It is read only for a custom program, which must be allowed there.
     """
@@ -38,6 +44,8 @@ def validate_file(folder: Path, model: bytes, data: Path, read_as: Sequence[str]
         scores = row_scores(model, data, read_as=read_as)
     else:
         scores = one_shot.row_scores(local_learner(folder), model, data, read_as)
+    for line in scores.notes:
+        note(line)
     query = Validate(cohort="all rows", job=hashlib.sha256(model).hexdigest(), task=target.task, outcome=target.outcome)
     analysis = Analysis(Plan.model_construct(columns={}, cohorts={}), query, (data.name,), is_protected=False)
-    return run_locally(analysis, [frame_of(scores.labels, scores.predictions)], rules=False), analysis, scores.notes
+    return run_locally(analysis, [frame_of(scores.labels, scores.predictions)], rules=False), analysis

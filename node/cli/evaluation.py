@@ -10,7 +10,7 @@ from rich.text import Text
 
 from node.app.common.units import counted
 from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
-from node.cli.draft_options import ReadAs
+from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
@@ -49,6 +49,8 @@ def evaluate(
     json: Json = False,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
 ) -> None:
     """Score a model on labelled rows, with standard errors. Nothing is sent to other members.
 
@@ -61,7 +63,9 @@ def evaluate(
     source = model_source(model, version)
     report = call_member(
         context.obj,
-        lambda member: member.models.evaluate(source, data, accept_range=accept_range or (), read_as=read_as or ()),
+        lambda member: member.models.evaluate(
+            source, data, accept_range=accept_range or (), read_as=read_as or (), missing=missing or (), real=real or ()
+        ),
     )
     for note in report.notes:
         print_note(note)
@@ -90,6 +94,8 @@ def finetune(
     learning_rate: Annotated[
         float | None, typer.Option(help="The learning rate for fine-tuning. Default: tuned on your training rows.")
     ] = None,
+    missing: Missing = None,
+    real: Real = None,
     json: Json = False,
 ) -> None:
     """Adapt a job's model to your own rows, and compare local-only, federated and fine-tuned models.
@@ -111,7 +117,13 @@ def finetune(
         comparison = call_member(
             context.obj,
             lambda member: member.models.finetune(
-                version, path, rounds=rounds, learning_rate=learning_rate, progress=show
+                version,
+                path,
+                rounds=rounds,
+                learning_rate=learning_rate,
+                progress=show,
+                missing=missing or (),
+                real=real or (),
             ),
         )
     finally:

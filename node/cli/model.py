@@ -25,7 +25,7 @@ from node.cli.common import (
     sanitize,
     write_out,
 )
-from node.cli.draft_options import ReadAs
+from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.metrics import number
 from node.cli.model_card import card
@@ -69,6 +69,8 @@ def predict(
     ] = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
 ) -> None:
     """Predict a probability, class, number, risk score or array for each row or example.
 
@@ -85,7 +87,9 @@ def predict(
     formats, source = read_as or [], model_source(model, version)
     predictions = call_member(
         context.obj,
-        lambda member: member.models.predict(source, data, accept_range=accept_range or (), read_as=formats),
+        lambda member: member.models.predict(
+            source, data, accept_range=accept_range or (), read_as=formats, missing=missing or (), real=real or ()
+        ),
     )
     if json is not None:
         write_out(json, as_json(predictions.answers) + "\n", private=True)
@@ -304,6 +308,8 @@ def features(
     model: ModelFile = None,
     accept_range: AcceptedRanges = None,
     read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
 ) -> None:
     """Convert raw rows to the input of a tree model's XGBoost export.
 
@@ -316,7 +322,13 @@ def features(
     table = call_member(
         context.obj,
         lambda member: member.models.features(
-            source, data, out, accept_range=accept_range or (), read_as=read_as or ()
+            source,
+            data,
+            out,
+            accept_range=accept_range or (),
+            read_as=read_as or (),
+            missing=missing or (),
+            real=real or (),
         ),
     )
     size = f"{counted(table.num_rows, 'row')} with {counted(table.num_columns, 'feature')}"

@@ -44,7 +44,9 @@ Missing = Annotated[
 ]
 Real = Annotated[
     list[str] | None,
-    typer.Option(metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."),
+    typer.Option(
+        metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
+    ),
 ]
 Out = Annotated[
     list[Path] | None,
@@ -70,9 +72,13 @@ class _Source:
 
     def queries(self, member: Member) -> "Queries":
         if self.data is not None:
-            return member.stats.on_file(self.data, read_as=self.read_as or (), missing=self.missing or (), real=self.real or ())
+            return member.stats.on_file(
+                self.data, read_as=self.read_as or (), missing=self.missing or (), real=self.real or ()
+            )
         if self.missing or self.real or self.read_as:
-            raise CommandError("--missing, --real and --read-as apply only to --data; a study declares its missing codes")
+            raise CommandError(
+                "--missing, --real and --read-as apply only to --data; a study declares its missing codes"
+            )
         return member.stats
 
 
@@ -92,7 +98,9 @@ def count(
 
     Example: lepton stats count
     """
-    _run(context, _Source(data, missing, real, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json)
+    _run(
+        context, _Source(data, missing, real, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json
+    )
 
 
 @commands.command()

@@ -9,9 +9,10 @@ import pyarrow as pa
 from pyarrow import parquet
 
 from node.analytics.data.amending import amend
-from node.analytics.data.choices import Choices
+from node.analytics.data.choices import NO_CHOICES, Choices, parse_choices
 from node.analytics.data.drafting import draft_plan
-from node.analytics.spec.plan import CategoricalColumn
+from node.analytics.data.reading import read_columns, suspected_codes
+from node.analytics.spec.plan import CategoricalColumn, Plan
 from node.app.formats.studyfile import StudyFile, new_study, study_text
 from node.base.codec import encode
 from node.base.table_formats import TABLE_KINDS
@@ -22,7 +23,8 @@ from node.ledger.contracts.studies.types import ANALYSTS_MAX
 from node.local.plan import Scenario, Share
 from node.local.processes import ClusterError, ProcessCluster
 from node.operator import Outcome
-from node.tables import TableSource
+from node.tables import TableSource, file_source, parse_read_as
+from node.tables.read_as import AUTO_DETECT, ReadAs
 
 PROPOSAL_S_MAX = 60.0
 
@@ -43,11 +45,10 @@ async def start_study(cluster: ProcessCluster, scenario: Scenario, shares: Seque
     async with cluster.client(cluster.orgs[0]) as client:
         proposed = _accepted(await client.submit(studies.CONTRACT, "propose", encode(terms)))
     await _until_height(cluster, proposed.height)
-    factors = tuple(name for name, column in study.plan.columns.items() if isinstance(column, CategoricalColumn))
-    choices = Choices(drop_undeclared=factors).model_dump(mode="json")
 
     async def approve(share: Share) -> Outcome:
         data = str(share.train.relative_to(cluster.folder(share.org)))
+        choices = (await asyncio.to_thread(_choices, study.plan, share)).model_dump(mode="json")
         async with cluster.client(share.org) as client:
             return _accepted(await client.approve_study(proposed.transaction, data, choices=choices))
 
@@ -64,15 +65,30 @@ def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> 
     except pa.ArrowException as error:
         raise ClusterError(f"the members' tables cannot be combined: {error}") from error
     content = pooled.getvalue()
-    draft = draft_plan(TableSource(scenario.name, "parquet", len(content), lambda: io.BytesIO(content)))
+    source = TableSource(scenario.name, "parquet", len(content), lambda: io.BytesIO(content))
+    read_as = parse_read_as([hint for share in shares for hint in share.read_as])
+    draft = draft_plan(source, read_as)
     codes = [
         f"{column.name}={code:g}" if isinstance(code, float) else f"{column.name}={code}"
         for column in scenario.spec.recipe.columns
         if isinstance(column, Numeric) and column.name in draft.plan.columns
         for code in column.missing
     ]
+    # A draft leaves out rare codes, because a real study's plan is public.
+    codes += _suspects(source, amend(draft.plan, missing=codes), read_as)
     study = new_study(scenario.title, draft, orgs, orgs[:ANALYSTS_MAX], datetime.date.today())
     return study.model_copy(update={"purpose": scenario.purpose, "plan": amend(draft.plan, missing=codes)})
+
+
+def _choices(plan: Plan, share: Share) -> Choices:
+    """The plan declares the codes of the pooled rows, so a value that stands out only in one share is real."""
+    factors = [name for name, column in plan.columns.items() if isinstance(column, CategoricalColumn)]
+    return parse_choices(real=_suspects(file_source(share.train), plan, AUTO_DETECT), drop_undeclared=factors)
+
+
+def _suspects(source: TableSource, plan: Plan, read_as: ReadAs) -> list[str]:
+    readers = read_columns(source, plan, NO_CHOICES, read_as)[1]
+    return [f"`{code.column}`={code.value}" for code in suspected_codes(readers, NO_CHOICES, read_as)]
 
 
 async def _until_height(cluster: ProcessCluster, height: int) -> None:

@@ -80,6 +80,8 @@ class RowScores:
     """0 or 1, or a number in the label's units."""
     predictions: bytes
     """The probability of 1, or a number in the label's units."""
+    notes: tuple[str, ...] = ()
+    """Warnings for the data's owner."""
 
 
 class LearnerError(ExplainedError):

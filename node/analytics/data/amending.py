@@ -10,7 +10,15 @@ import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
 from node.analytics.data.grids import cut_points, parse_grid
-from node.analytics.data.reading import LevelReader, NumberReader, are_counts, describe_suspected, means_missing, read_columns, suspected_codes
+from node.analytics.data.reading import (
+    LevelReader,
+    NumberReader,
+    are_counts,
+    describe_suspected,
+    means_missing,
+    read_columns,
+    suspected_codes,
+)
 from node.analytics.data.values import (
     in_r_order,
     merged_spellings,

@@ -267,7 +267,9 @@ def _is_identifier(column: DraftColumn, cells: Any) -> bool:
     return bool(why_identifier(column, cells, pc.count_distinct(cells).as_py()))
 
 
-def _numeric(column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], suspected: Mapping[str, int], k: int) -> _Entry:
+def _numeric(
+    column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], suspected: Mapping[str, int], k: int
+) -> _Entry:
     is_time = _is_time(column.name)
     words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
     # Fewer than k suspects could be someone's true value, which the public plan must not have.

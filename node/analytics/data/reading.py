@@ -29,7 +29,18 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import LISTED_MAX, closest, listed
 from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
-from node.tables import Rows, SuspectedCode, TableSource, as_text, column_names, describe_codes, find_missing_codes, open_rows, plain, typed
+from node.tables import (
+    Rows,
+    SuspectedCode,
+    TableSource,
+    as_text,
+    column_names,
+    describe_codes,
+    find_missing_codes,
+    open_rows,
+    plain,
+    typed,
+)
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 UNDECLARED_CODE = -2
@@ -306,7 +317,9 @@ def _levels(texts: Sequence[str]) -> str:
 
 
 def _code_notes(reader: Reader) -> list[str]:
-    return [f"{reader.name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()]
+    return [
+        f"{reader.name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()
+    ]
 
 
 def rows_text(rows: int) -> str:

@@ -125,7 +125,17 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "so the cell rules also apply to its own rows"
         )
     incomplete = tuple(name for name, rows in missing.items() if rows)
-    return Site(plan, frame, choices, kept, missing, vetoes, incomplete, tuple(notes), tuple(describe_suspected(table.suspected)))
+    return Site(
+        plan,
+        frame,
+        choices,
+        kept,
+        missing,
+        vetoes,
+        incomplete,
+        tuple(notes),
+        tuple(describe_suspected(table.suspected)),
+    )
 
 
 def _decode(history: Collection[bytes]) -> list[Record]:

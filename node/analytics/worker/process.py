@@ -55,7 +55,9 @@ class Worker:
             self._loaded = None
         site = self._site(request.table, plan, history)
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
-        return Loaded(rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems), ()
+        return Loaded(
+            rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems
+        ), ()
 
     def _contribute(
         self, request: Contribute, plan: bytes, recipe: bytes, file: bytes, secret: bytes, *history: bytes

@@ -1,18 +1,23 @@
 """Runs the detector of missing-value codes on a job's rows."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from statistics import NormalDist
 from typing import Final
 
 import numpy as np
 
+from node.learning.data.range_errors import require_ranges
+from node.learning.data.ranges import outside_model
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
-from node.tables import SuspectedCode, find_missing_codes, parse_read_as
+from node.learning.spec.statistics import NEUTRAL_SCALING
+from node.ml.ports import LearnerError
+from node.tables import SuspectedCode, describe_codes, find_missing_codes, parse_read_as
 
 FEW_VALUES: Final = 100
 """A column with fewer values is also compared with the model's training distribution."""
@@ -28,6 +33,26 @@ def suspected_codes(recipe: Recipe, rows: Rows) -> list[SuspectedCode]:
         for name, values in _raw_columns(recipe, rows)
         for code in find_missing_codes(name, values, real=read_as.real_in(name))
     ]
+
+
+def code_warnings(recipe: Recipe, rows: Rows) -> list[str]:
+    """Return a warning if there are `suspected_codes`."""
+    return [describe_codes(codes)] if (codes := suspected_codes(recipe, rows)) else []
+
+
+def check_inputs(preprocessing: Preprocessing, rows: Rows, accepted: Collection[str]) -> list[str]:
+    """Return a warning if a model's inputs have suspected codes.
+
+    Raises `LearnerError` if a column that is not in `accepted` is out of range, of which a code may be the cause.
+    """
+    codes, outside = codes_for_model(preprocessing, rows), outside_model(preprocessing, rows)
+    try:
+        require_ranges(outside, accepted)
+    except LearnerError as error:
+        if causes := [code for code in codes if code.column in outside]:
+            raise LearnerError(f"{error}. Also, {describe_codes(causes)}") from error
+        raise
+    return [describe_codes(codes)] if codes else []
 
 
 def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedCode]:
@@ -72,6 +97,10 @@ def _raw_values(column: Numeric, values: Floats) -> Floats:
 
 def _reference_sample(column: Numeric, scaling: Standardization) -> Floats:
     """Stand in for the training rows, of which a model keeps only the mean and the scale."""
-    normal = NormalDist(scaling.mean, scaling.scale)
+    if (scaling.mean, scaling.scale) == NEUTRAL_SCALING:
+        return np.empty(0)
+    quantiles = NormalDist(scaling.mean, scaling.scale).quantiles(_REFERENCE_VALUES + 1)
     with np.errstate(over="ignore"):
-        return untransformed(column, np.array(normal.quantiles(_REFERENCE_VALUES + 1)))
+        sample = untransformed(column, np.array(quantiles))
+    low, high = column.range or (-VALUE_MAX, VALUE_MAX)
+    return sample[(low <= sample) & (sample <= high)]

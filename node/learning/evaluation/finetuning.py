@@ -13,9 +13,10 @@ from typing import Final
 import numpy as np
 import torch
 
-from node.learning.data.examples import check_classes, read_rows
+from node.learning.data.codes import code_warnings
+from node.learning.data.examples import check_classes
 from node.learning.data.features import features_of, labels_of, weights_of
-from node.learning.data.holdout import group_hashes, tuning_mask
+from node.learning.data.holdout import tuning_mask
 from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import initial_model, train_rounds
 from node.learning.evaluation.reports import (
@@ -27,7 +28,7 @@ from node.learning.evaluation.reports import (
     Search,
 )
 from node.learning.evaluation.rescaling import rescaled
-from node.learning.evaluation.scoring import compare, score, selection_in, validation_mask
+from node.learning.evaluation.scoring import compare, read_approved, score, selection_in
 from node.learning.evaluation.tree_tuning import TreeTrainer
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.program.instance import release_instance
@@ -58,9 +59,17 @@ def default_rounds(job_rounds: int) -> int:
 
 
 def finetune(
-    file: bytes, data: Path, split: JobSplit, search: Search, progress: Callable[[str], None] = lambda _line: None
+    file: bytes,
+    data: Path,
+    split: JobSplit,
+    search: Search,
+    progress: Callable[[str], None] = lambda _line: None,
+    read_as: Sequence[str] = (),
 ) -> tuple[ModelComparison, bytes]:
-    """Fine-tune a job's model file. Returns the comparison and the new model file. Raises `LearnerError`."""
+    """Fine-tune a job's model file. Returns the comparison and the new model file. Raises `LearnerError`.
+
+    `read_as` is as in `read_approved`.
+    """
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)
     recipe, notes = preprocessing.recipe, []
@@ -72,10 +81,10 @@ def finetune(
         untrained = with_start_file(_local_recipe(recipe).model_copy(update={"start": None}), recipe.next_version)
     except LearnerError as error:
         notes.append(f"could not build a local-only model: {error}")
-    rows = read_rows(recipe, data, labelled=True)
-    notes += check_classes(rows, is_strict=False)
-    is_held_out = validation_mask(recipe, rows, data, split)
-    groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
+    rows, is_held_out, groups = read_approved(recipe, data, split, read_as)
+    notes += [*check_classes(rows, is_strict=False), *code_warnings(recipe, rows)]
+    # The first note counts the excluded rows.
+    notes += rows.notes[:1] if rows.unlabelled else ()
     is_tuning = tuning_mask(recipe, rows, data, groups, ~is_held_out)
     masks = (~is_held_out, ~is_held_out & ~is_tuning, is_tuning, is_held_out)
     training, fitting, tuning, validation = (rows.part(np.flatnonzero(mask)) for mask in masks)

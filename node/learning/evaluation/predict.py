@@ -9,10 +9,9 @@ from typing import Any, Final
 import numpy as np
 import pyarrow
 
+from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
-from node.learning.data.range_errors import require_ranges
-from node.learning.data.ranges import outside_model
 from node.learning.data.scan import describe_examples
 from node.learning.data.streams import SHUFFLED_STREAM
 from node.learning.data.table import Rows
@@ -60,7 +59,7 @@ def predict(
     Args:
         file: The contents of a model file.
         data: The data file. It needs no label column.
-        note: Called with each note about parsing, unknown categories or empty columns.
+        note: Called with each note about parsing, suspected missing codes, unknown categories or empty columns.
         accepted: Columns to use even if they are far from the training distribution.
         read_as: Parsing options, as given to `--read-as`.
 
@@ -76,7 +75,8 @@ def predict(
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
     for line in (*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)):
         note(line)
-    require_ranges(outside_model(preprocessing, rows), accepted)
+    for line in check_inputs(preprocessing, rows, accepted):
+        note(line)
     recipe = preprocessing.recipe
     if recipe.is_trees:
         return [_for_user(recipe, output) for output in forest_outputs(recipe, decode_forest(parameters), rows)]

@@ -5,9 +5,8 @@ from pathlib import Path
 
 import numpy as np
 
+from node.learning.data.codes import check_inputs, suspected_codes
 from node.learning.data.examples import read_rows
-from node.learning.data.range_errors import require_ranges
-from node.learning.data.ranges import outside_model
 from node.learning.data.table import untransformed
 from node.learning.evaluation.reports import JobSplit
 from node.learning.evaluation.scoring import validation_mask
@@ -27,9 +26,16 @@ def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_a
     target_of(recipe)
     if split is None:
         rows = read_rows(recipe.model_copy(update={"weight": None}), data, labelled=True, read_as=read_as)
-        require_ranges(outside_model(preprocessing, rows), ())
+        notes = (*check_inputs(preprocessing, rows, ()), *rows.reading, *rows.notes)
     else:
-        rows = read_rows(recipe, data, labelled=True)
+        rows, notes = read_rows(recipe, data, labelled=True, read_as=split.read_as), ()
+        # The analyst would never see a warning. Approvals by older releases did not look for codes.
+        if codes := suspected_codes(recipe, rows):
+            values = ", ".join(f"{code.value} in column {code.column}" for code in codes)
+            raise LearnerError(
+                f"Your data has what looks like a missing-value code ({values}), and the job read it as a value. Run "
+                "the job again, and approve it with --missing or --real."
+            )
         rows = rows.part(np.flatnonzero(validation_mask(recipe, rows, data, split)))
     if rows.labels is None:
         raise LearnerError(
@@ -38,4 +44,4 @@ def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_a
     outputs = outputs_on(preprocessing, parameters, rows)
     labels = untransformed(recipe.label, outputs.labels) if isinstance(recipe.label, Numeric) else outputs.labels
     predictions = outputs.predictions[:, 1] if recipe.classes else outputs.predictions
-    return RowScores(labels.astype("<f8").tobytes(), predictions.astype("<f8").tobytes())
+    return RowScores(labels.astype("<f8").tobytes(), predictions.astype("<f8").tobytes(), notes)

@@ -14,11 +14,10 @@ from typing import Final
 
 import numpy as np
 
+from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
 from node.learning.data.persons import published_count, with_persons
-from node.learning.data.range_errors import require_ranges
-from node.learning.data.ranges import outside_model
 from node.learning.data.table import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.forest_outputs import notes_on_categories
@@ -63,9 +62,11 @@ def report_on(
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)
     recipe = preprocessing.recipe
-    # Metrics are unweighted, so a test file needs no weight column.
-    reading = recipe if split is not None else recipe.model_copy(update={"weight": None})
-    rows = read_rows(reading, data, labelled=True, read_as=read_as)
+    if split is None:
+        # Metrics are unweighted, so a test file needs no weight column.
+        rows = read_rows(recipe.model_copy(update={"weight": None}), data, labelled=True, read_as=read_as)
+    else:
+        rows, is_held_out, all_groups = read_approved(recipe, data, split, read_as)
     # An older model's program was never checked, and cannot be changed.
     notes = check_classes(rows, is_strict=recipe.follows_pytorch)
     notes += [*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)]
@@ -75,16 +76,32 @@ def report_on(
         notes.append("the script evaluates only the part of this data that it uses for validation")
         rows = rows.part(np.flatnonzero(own))
     if split is None:
-        require_ranges(outside_model(preprocessing, rows), accepted)
+        notes[:0] = check_inputs(preprocessing, rows, accepted)
         if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
             if isinstance(column := recipe.privacy_unit or recipe.held_out, str):
                 notes.append(f"could not group the rows by {column}: standard errors assume independent rows")
     else:
-        is_held_out = validation_mask(recipe, rows, data, split)
-        groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))[is_held_out]
-        rows = rows.part(np.flatnonzero(is_held_out))
+        notes[:0] = code_warnings(recipe, rows)
+        rows, groups = rows.part(np.flatnonzero(is_held_out)), all_groups[is_held_out]
     return replace(score(preprocessing, parameters, rows, groups).report, notes=tuple(notes[:NOTES_MAX]))
+
+
+def read_approved(recipe: Recipe, data: Path, split: JobSplit, read_as: Sequence[str]) -> tuple[Rows, Mask, Hashes]:
+    """Return the job's rows, a mask of its validation rows, and each row's group. Raises `LearnerError`.
+
+    `read_as` may declare more codes than the approval did. That moves no row across the job's split.
+    """
+    rows = read_rows(recipe, data, labelled=True, read_as=split.read_as)
+    is_held_out = validation_mask(recipe, rows, data, split)
+    groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
+    if not read_as:
+        return rows, is_held_out, groups
+    reread = read_rows(recipe, data, labelled=True, read_as=(*split.read_as, *read_as))
+    remains = np.ones(rows.count, np.bool_) if reread.kept is None else rows.select_kept(reread.kept)
+    if not is_held_out[remains].any():
+        raise LearnerError("None of the job's validation rows has a label with these missing codes.")
+    return reread, is_held_out[remains], groups[remains]
 
 
 def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> Mask:

@@ -17,8 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
-from node.learning.data.range_errors import require_ranges
-from node.learning.data.ranges import outside_model
+from node.learning.data.codes import check_inputs
 from node.learning.data.table import read_rows
 from node.learning.spec.columns import Column, Numeric
 from node.learning.spec.forest import Feature, Forest, feature_names
@@ -76,7 +75,8 @@ def feature_table(
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
     for line in (*rows.reading, *rows.notes, *notes_on_rare(preprocessing.recipe, forest.features, rows)):
         note(line)
-    require_ranges(outside_model(preprocessing, rows), accepted)
+    for line in check_inputs(preprocessing, rows, accepted):
+        note(line)
     matrix, columns = matrix_of(preprocessing.recipe, forest.features, rows), {}
     for exported, values in zip(exported_features(preprocessing.recipe, forest), matrix.T, strict=True):
         cells = pa.array(values, mask=np.isnan(values))

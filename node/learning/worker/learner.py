@@ -255,10 +255,10 @@ class ProcessLearner:
         """Run `row_scores.row_scores` in the job's worker."""
         preprocessing, _ = await asyncio.to_thread(open_model, model)
         request = {"do": "scores", "split": split and asdict(split), "read_as": list(read_as)}
-        _, parts = await self.call(job, request, [preprocessing, model], messages.ScoresReply, data=data)
+        reply, parts = await self.call(job, request, [preprocessing, model], messages.ScoresReply, data=data)
         if len(parts[0]) != len(parts[1]):
             raise LearnerError("The training process sent different numbers of labels and predictions.")
-        return RowScores(*parts)
+        return RowScores(parts[0], parts[1], reply.notes)
 
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes

@@ -183,6 +183,7 @@ class ScoresReply(StrictModel):
 
     kind: Literal["done"]
     parts: tuple[_Scores, _Scores]
+    notes: Notes = ()
 
 
 class JsonReply(StrictModel):

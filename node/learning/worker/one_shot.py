@@ -116,11 +116,18 @@ def row_scores(learner: ProcessLearner, file: bytes, data: Path, read_as: Sequen
 
 
 def finetune(
-    learner: ProcessLearner, file: bytes, data: Path, split: JobSplit, search: Search, progress: Callable[[str], None]
+    learner: ProcessLearner,
+    file: bytes,
+    data: Path,
+    split: JobSplit,
+    search: Search,
+    progress: Callable[[str], None],
+    read_as: Sequence[str] = (),
 ) -> tuple[ModelComparison, bytes]:
     """Run `finetuning.finetune` in a worker."""
     preprocessing, _ = open_model(file)
     request = {"do": "finetune", "split": asdict(split), "search": asdict(search), "partition": split.partition}
+    request["read_as"] = list(read_as)
     reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
     _, (body, parameters) = _run(learner, reply)
     # The metadata is written here, so that a program cannot change what the file claims.

@@ -245,7 +245,7 @@ class Worker:
     def _scores(self, header: dict[str, Any], model: bytes) -> None:
         split = header["split"] and JobSplit(**header["split"])
         scores = row_scores(model, Path(header["data"]), split, read_as=header["read_as"])
-        self._reply({"kind": "done"}, [scores.labels, scores.predictions])
+        self._reply({"kind": "done", "notes": scores.notes}, [scores.labels, scores.predictions])
 
     def _finetune(self, header: dict[str, Any], model: bytes) -> None:
         comparison, file = finetune(
@@ -254,6 +254,7 @@ class Worker:
             JobSplit(**header["split"]),
             Search(**header["search"]),
             lambda line: self._reply({"kind": "progress", "line": line}, []),
+            header["read_as"],
         )
         self._reply({"kind": "done"}, [MODEL_COMPARISON.dump_json(comparison), open_model(file)[1]])
 

@@ -108,7 +108,7 @@ def test_suspected_missing_code_is_reported_but_kept(cells, code):
     rows = read_rows(table({"x": cells}), plan_of({"x": NUMERIC}))
 
     assert rows.frame.numbers["x"].tolist() == cells
-    assert any(note.endswith(f"--missing x={code}") for note in rows.notes) if code else not rows.notes
+    assert code in [str(one.value) for one in rows.suspected] if code else not rows.suspected
 
 
 def test_parquet_types_are_read():
