@@ -68,6 +68,23 @@ def path_without_bubblewrap(tmp_path_factory):
     return folder
 
 
+@pytest.fixture(scope="session")
+def postgres_server():
+    """A private PostgreSQL server. Without PostgreSQL, the test is skipped, except in continuous integration."""
+    from tests.tools.postgres import NOT_INSTALLED, REQUIRED_VARIABLE, programs, running_postgres
+
+    if programs() is None and not os.environ.get(REQUIRED_VARIABLE):
+        pytest.skip(NOT_INSTALLED)
+    with running_postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def postgres(postgres_server):
+    """An empty PostgreSQL database."""
+    return postgres_server.new_database()
+
+
 @pytest.fixture
 def forked_tasks(monkeypatch, pytestconfig):
     """Task processes that need no sandbox are forked too, except with `--long`."""

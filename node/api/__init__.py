@@ -17,6 +17,7 @@ Terms used throughout:
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
 from node.api.member import Member
 from node.api.session import Question
+from node.edge.databases import DatabaseError
 from node.operator import (
     LISTED_MAX,
     BlockOutcome,
@@ -34,6 +35,7 @@ __all__ = [
     "BlockOutcome",
     "DaemonRefused",
     "DaemonUnreachable",
+    "DatabaseError",
     "InvalidArgument",
     "Member",
     "NotAccepted",

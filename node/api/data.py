@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
@@ -13,18 +13,21 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import DataSet, ListedDataSet
 from node.api.sharing import Sharing
+from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.tables import Checked, check, registered_schema
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns, registration
 from node.app.formats.checks.data import description_problems
 from node.app.formats.checks.values import name_problems
+from node.base.types import OrgId
+from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
     Busy,
+    Content,
     Damage,
     DuplicateVersion,
     OrphanCleanup,
-    Source,
     Vault,
     Version,
     VersionDamaged,
@@ -35,6 +38,9 @@ from node.edge.vault import (
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.operator import Outcome, topics
+
+if TYPE_CHECKING:
+    from node.edge.databases.snapshot import Snapshot
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +83,31 @@ class Removed:
     """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
     is_damaged: bool = False
     """Whether the version's metadata was corrupt."""
+
+
+@dataclass(frozen=True, slots=True)
+class Refreshed:
+    """The result of running a data set's query again."""
+
+    version: int
+    """The latest version in the vault."""
+    rows: int
+    outcome: Outcome | None
+    """The registration of the new version; None if the result has not changed, so that nothing was added."""
+    column_changes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _NewVersion:
+    """How a version is to be described and stored."""
+
+    name: str
+    label: str
+    purpose: str
+    place: str | None
+    schema: str | None
+    """The schema's full name, with its version."""
+    holders: Sequence[OrgId]
 
 
 class Data:
@@ -197,25 +228,86 @@ class Data:
                 members for `replicas`.
             DoesNotFit: The rows don't match `schema`.
         """
-        require_none(name_problems("data set", name))
-        require_none(description_problems(label, purpose))
-        session, sharing_api = self._session, Sharing(self._session)
-        # This also fails early, before any encryption, if the daemon isn't running.
-        holders = await sharing_api.choose_holders(replicas)
-        vault = await session.vault()
+        new = await self._describe(name, label, purpose, place, schema, replicas)
+        vault = await self._session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
         _require_known_kind(source, (await session.client.status())["protocol"])
         require_none(description_problems(label, purpose, published_columns(source.columns)))
         for note in source.notes:
-            session.say(note)
-        schema_name = None if schema is None else await self._require_match(Path(path), schema, progress)
-        session.confirm(Question(_confirmation_fields(name, label, purpose, source, schema_name)))
-        advance = progress_counter(progress, source.plain_bytes)
-        version = await run_in_thread(lambda: _add(vault, source, name, label, purpose, place, advance))
-        outcome = await session.submit("sharing", "register", registration(version, schema_name))
-        vault.published(version, outcome.transaction)
-        await sharing_api.ask_for_copies(name, version.root, holders)
-        return outcome
+            self._session.say(note)
+        if new.schema is not None:
+            checked = await self.check(path, new.schema, progress=progress)
+            if checked.fit.misfits:
+                raise DoesNotFit(Path(path), checked)
+        return (await self._register(vault, source, new, progress))[1]
+
+    async def add_query(
+        self,
+        source: str,
+        query: Path | str,
+        name: str,
+        *,
+        label: str,
+        purpose: str,
+        place: str | None = None,
+        schema: str | None = None,
+        replicas: int = 0,
+        progress: Progress = no_progress,
+    ) -> Outcome:
+        """Run a read-only SQL query, and add its result like a table with `add`. See docs/databases.md.
+
+        The query is stored encrypted, for `refresh`, and never leaves this member.
+
+        Args:
+            source: The name of a `[sources.NAME]` table in node.toml.
+            query: One SELECT statement as a string, or the `Path` of a file with one.
+            progress: Counts rows, not bytes. The total is 0 until the last row has arrived.
+
+        Raises:
+            DatabaseError: The connection or the query failed, or there are no rows. Nothing is added.
+            DoesNotFit: The rows don't match `schema`.
+        """
+        text = read_query_file(query) if isinstance(query, Path) else query
+        new = await self._describe(name, label, purpose, place, schema, replicas)
+        vault = await self._session.vault()
+        snapshot = await run_query(self._session, source, text, progress)
+        with snapshot.file:
+            try:
+                return (await self._register_snapshot(vault, snapshot, source, text, new, progress))[1]
+            except DuplicateVersion:
+                self._session.say(f"lepton data refresh {name} now runs this query")
+                raise
+
+    async def refresh(self, name: str, *, progress: Progress = no_progress) -> Refreshed:
+        """Run the query of a data set's latest version again, and add a version if the result has changed.
+
+        The new version has the same label, purpose, schema, storage location and replica holders. Approved jobs and
+        studies keep the version that they have. `progress` and the errors are as for `add_query`.
+        """
+        session, vault = self._session, await self._session.vault()
+        records, short_name = vault.records_of(name)
+        if records is not vault.records:
+            raise InvalidArgument(
+                f"only your own data sets can be refreshed; for {name}, use: lepton data fetch {name}"
+            )
+        latest = records.version(short_name)
+        origin = read_origin(vault, latest)
+        # This also fails early, before the query, if the daemon isn't running.
+        members = await session.require_members(())
+        replicas = [replica for replica in self._read_replicas(latest) if replica["state"] != "dropped"]
+        holders = sorted({OrgId(replica["holder"]) for replica in replicas if replica["holder"] in members})
+        new = _NewVersion(short_name, latest.label, latest.purpose, latest.place, origin.schema, holders)
+        snapshot = await run_query(session, origin.source, origin.query, progress)
+        with snapshot.file:
+            if snapshot.file.digest == origin.digest and latest.transaction is not None:
+                return Refreshed(latest.number, snapshot.rows, None)
+            changes = column_changes(latest.columns, as_stream(snapshot, short_name).columns)
+            for change in changes:
+                session.say(change)
+            version, outcome = await self._register_snapshot(
+                vault, snapshot, origin.source, origin.query, new, progress
+            )
+        return Refreshed(version.number, snapshot.rows, outcome, changes)
 
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks."""
@@ -266,12 +358,47 @@ class Data:
         session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}"))
         return Removed(selected.number, await run_in_thread(lambda: vault.remove(selected)), live_replicas)
 
-    async def _require_match(self, path: Path, schema: str, progress: Progress) -> str:
-        name, _ = await registered_schema(self._session, schema)
-        checked = await self.check(path, name, progress=progress)
-        if checked.fit.misfits:
-            raise DoesNotFit(path, checked)
-        return name
+    async def _describe(
+        self, name: str, label: str, purpose: str, place: str | None, schema: str | None, replicas: int
+    ) -> _NewVersion:
+        require_none(name_problems("data set", name))
+        require_none(description_problems(label, purpose))
+        # This also fails early, before any encryption, if the daemon isn't running.
+        holders = await Sharing(self._session).choose_holders(replicas)
+        schema_name = None if schema is None else (await registered_schema(self._session, schema))[0]
+        return _NewVersion(name, label, purpose, place, schema_name, holders)
+
+    async def _register_snapshot(
+        self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: _NewVersion, progress: Progress
+    ) -> tuple[Version, Outcome]:
+        from node.tables import TableSource
+
+        def in_rows(done_bytes: int, total_bytes: int) -> None:
+            progress(snapshot.rows * done_bytes // total_bytes, snapshot.rows)
+
+        stream = as_stream(snapshot, new.name)
+        require_none(description_problems(new.label, new.purpose, published_columns(stream.columns)))
+        for note in (*snapshot.notes, *size_warning(stream.plain_bytes)):
+            self._session.say(note)
+        if new.schema is not None:
+            table = TableSource("the query's result", stream.kind, stream.plain_bytes, snapshot.file.open)
+            checked = await check(self._session, table, new.schema, None, 3, (), in_rows)
+            if checked.fit.misfits:
+                raise DoesNotFit(table.name, checked, "change the query, and add it with: lepton data add")
+        origin = Origin(source, query, new.schema, snapshot.file.digest)
+        return await self._register(vault, stream, new, in_rows, origin.to_bytes())
+
+    async def _register(
+        self, vault: Vault, content: Content, new: _NewVersion, progress: Progress, origin: bytes | None = None
+    ) -> tuple[Version, Outcome]:
+        """Confirm, encrypt and publish a version, and ask for its replicas."""
+        self._session.confirm(Question(_confirmation_fields(new, content)))
+        advance = progress_counter(progress, content.plain_bytes)
+        version = await run_in_thread(lambda: _add(vault, content, new, advance, origin))
+        outcome = await self._session.submit("sharing", "register", registration(version, new.schema))
+        vault.published(version, outcome.transaction)
+        await Sharing(self._session).ask_for_copies(new.name, version.root, new.holders)
+        return version, outcome
 
     def _read_replicas(self, version: Version) -> list[dict[str, Any]]:
         """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""
@@ -316,10 +443,8 @@ class Data:
 class DoesNotFit(InvalidArgument):
     """A table was not added because it doesn't match its schema. `checked` has the details."""
 
-    def __init__(self, path: Path, checked: Checked) -> None:
-        super().__init__(
-            f"{path} does not match {checked.schema}, so nothing was added; fix it with: lepton data convert"
-        )
+    def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
+        super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
         self.checked = checked
 
 
@@ -370,23 +495,26 @@ def _require_known_kind(source: Source, protocol: int) -> None:
 
 
 def _add(
-    vault: Vault,
-    source: Source,
-    name: str,
-    label: str,
-    purpose: str,
-    place: str | None,
-    progress: Callable[[int], None],
+    vault: Vault, content: Content, new: _NewVersion, progress: Callable[[int], None], origin: bytes | None
 ) -> Version:
     """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""
     now_ms = time.time_ns() // 1_000_000
     try:
-        return vault.add(source, name, label=label, purpose=purpose, now_ms=now_ms, place=place, progress=progress)
+        return vault.add(
+            content,
+            new.name,
+            label=new.label,
+            purpose=new.purpose,
+            now_ms=now_ms,
+            place=new.place,
+            progress=progress,
+            origin=origin,
+        )
     except DuplicateVersion as duplicate:
-        stored = vault.records.version(name, duplicate.version)
+        stored = vault.records.version(new.name, duplicate.version)
         if stored.transaction is not None:
             raise
-        return replace(stored, label=label, purpose=purpose)
+        return replace(stored, label=new.label, purpose=new.purpose)
 
 
 def _public_metadata(version: Version) -> dict[str, Any]:
@@ -404,16 +532,14 @@ def _public_metadata(version: Version) -> dict[str, Any]:
     }
 
 
-def _confirmation_fields(
-    name: str, label: str, purpose: str, source: Source, schema: str | None
-) -> tuple[tuple[str, object], ...]:
+def _confirmation_fields(new: _NewVersion, source: Content) -> tuple[tuple[str, object], ...]:
     columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)
     return (
-        ("name", name),
+        ("name", new.name),
         ("kind", source.kind),
-        ("label", label),
-        ("purpose", purpose),
+        ("label", new.label),
+        ("purpose", new.purpose),
         ("size", f"{source.plain_bytes:,} bytes"),
         ("columns", columns),
-        ("schema", schema),
+        ("schema", new.schema),
     )

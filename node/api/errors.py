@@ -5,6 +5,7 @@ OperatorError            a call to the daemon failed
 ├── DaemonRefused        the daemon refused the call
 └── NotAccepted          the transaction was refused, or is not in a block yet
 InvalidArgument          an argument is invalid
+DatabaseError            a database source cannot be reached, or its SQL query failed
 QueryFailed              a statistical query ended without a result
 └── QueryBlocked         a disclosure rule stopped it
 """

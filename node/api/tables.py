@@ -30,16 +30,16 @@ class Checked:
 
 async def check(
     session: Session,
-    table: Path | str,
+    table: "Path | str | TableSource",
     schema: str,
     version: int | None,
     examples: int,
     read_as: Sequence[str],
     progress: Progress,
 ) -> Checked:
-    """Validate a table against a schema, both given by name or path."""
+    """Validate a table against a schema, which is given by name or path."""
     name, columns = await find_schema(session, schema)
-    source = await open_table(session, str(table), version)
+    source = await open_table(session, str(table), version) if isinstance(table, Path | str) else table
     fit = await run_in_thread(lambda: _validate_rows(session, source, columns, examples, read_as, progress))
     return Checked(source.name, name, columns, fit)
 

@@ -1,11 +1,14 @@
 """`lepton data`: manage the data sets in a member's vault."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from node.api import Member, Outcome
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
 from node.app.common.units import counted
@@ -20,10 +23,11 @@ from node.cli.common import (
     print_json,
     print_note,
     print_table,
+    print_text,
     print_truncation_hint,
     report,
 )
-from node.cli.progress import byte_bar
+from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
 from node.edge.vault import OrphanCleanup
@@ -41,10 +45,17 @@ Name = Annotated[str, typer.Argument(help="The name of the data set, without its
 @commands.command()
 def add(
     context: typer.Context,
-    path: Annotated[Path, typer.Argument(help="A CSV, Parquet, JSON Lines or NPZ file, or a folder of images.")],
     name: Annotated[str, typer.Option(help="The data set name. Reusing one of your names adds a new version.")],
     label: Annotated[str, typer.Option(help="A short description of the data set.")],
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
+    path: Annotated[
+        Path | None,
+        typer.Argument(help="A CSV, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, or a folder of images."),
+    ] = None,
+    source: Annotated[
+        str | None, typer.Option(help="Instead of a file, the name of a database in the sources of node.toml.")
+    ] = None,
+    query: Annotated[Path | None, typer.Option(help="A file with the SELECT statement to run on --source.")] = None,
     place: Annotated[
         str | None,
         typer.Option(help="The folder or URL in which to store the encrypted chunks. Default: the member folder."),
@@ -66,30 +77,64 @@ def add(
     Before you confirm, the command prints what will be recorded permanently for all members to see. They will also see
     who has access, but no rows. The original file is left in place.
 
+    With --source and --query, the data is a snapshot of a read-only SQL query. The query stays private. See
+    docs/databases.md.
+
     Example: lepton data add rows.csv --name patients --label "Patients" --purpose "heart research"
     """
-    with byte_bar("reading", quiet=json) as bar:
-        try:
-            outcome = call_member(
-                context.obj,
-                lambda member: member.data.add(
-                    path,
-                    name,
-                    label=label,
-                    purpose=purpose,
-                    place=place,
-                    schema=schema,
-                    replicas=replicas,
-                    progress=bar,
-                ),
-                yes=yes,
-                json=json,
-            )
-        except DoesNotFit as error:
-            if not json:
-                print_validation(error.checked)
-            raise
+    is_query = path is None and source is not None and query is not None
+    if not is_query and (path is None or source is not None or query is not None):
+        raise typer.BadParameter("give either a file or folder, or both --source and --query")
+    with _printing_misfits(json), (row_bar if is_query else byte_bar)("reading", quiet=json) as bar:
+
+        async def add_data(member: Member) -> Outcome:
+            options: dict[str, Any] = {"place": place, "schema": schema, "replicas": replicas, "progress": bar}
+            if path is not None:
+                return await member.data.add(path, name, label=label, purpose=purpose, **options)
+            assert source is not None
+            assert query is not None
+            return await member.data.add_query(source, query, name, label=label, purpose=purpose, **options)
+
+        outcome = call_member(context.obj, add_data, yes=yes, json=json)
     report(outcome, as_json=json, done=f"Added {name} to your vault and registered it on the ledger.")
+
+
+@commands.command()
+def refresh(context: typer.Context, name: Name, yes: Yes = False, json: Json = False) -> None:
+    """Add a new version of a data set by running its database query again.
+
+    The version keeps the label, purpose, schema, storage location and replica holders. If the result has not changed,
+    nothing is added. Approved jobs and studies keep the version that they have. See docs/databases.md.
+
+    Example: lepton data refresh patients
+    """
+    with _printing_misfits(json), row_bar("reading", quiet=json) as bar:
+        result = call_member(context.obj, lambda member: member.data.refresh(name, progress=bar), yes=yes, json=json)
+    rows = counted(result.rows, "row")
+    if json:
+        print_json(
+            {
+                "version": result.version,
+                "rows": result.rows,
+                "changed": result.outcome is not None,
+                "column_changes": list(result.column_changes),
+                "transaction": None if result.outcome is None else result.outcome.transaction.hex(),
+            }
+        )
+    elif result.outcome is None:
+        print_text(f"Nothing has changed since version {result.version} of {name} ({rows}), so no version was added.")
+    else:
+        report(result.outcome, as_json=False, done=f"Added version {result.version} of {name} ({rows}).")
+
+
+@contextmanager
+def _printing_misfits(json: bool) -> Iterator[None]:
+    try:
+        yield
+    except DoesNotFit as error:
+        if not json:
+            print_validation(error.checked)
+        raise
 
 
 @commands.command()

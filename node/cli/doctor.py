@@ -28,8 +28,8 @@ def doctor(
 ) -> None:
     """Diagnose problems and suggest fixes.
 
-    Checks keys, clocks, disk space, ports, versions, peer connections and the quorum, with or without a running daemon.
-    Exits with code 0 if healthy, 1 if there are problems, and 2 if the folder is not a member's folder.
+    Checks keys, clocks, disk space, ports, versions, peer connections, the quorum and database sources, with or without
+    a running daemon. Exits with code 0 if healthy, 1 if there are problems, and 2 if the folder is not a member's.
 
     Example: lepton doctor
     """

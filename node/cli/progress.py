@@ -1,9 +1,18 @@
-"""A progress bar for work that is measured in bytes."""
+"""Progress bars for work that is measured in bytes or rows."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
-from rich.progress import BarColumn, DownloadColumn, Progress, Task, TextColumn, TransferSpeedColumn
+from rich.progress import (
+    BarColumn,
+    DownloadColumn,
+    Progress,
+    ProgressColumn,
+    Task,
+    TextColumn,
+    TimeElapsedColumn,
+    TransferSpeedColumn,
+)
 from rich.text import Text
 
 from node.cli.common import console
@@ -16,18 +25,29 @@ class _Speed(TransferSpeedColumn):
         return Text() if task.finished_speed is None and task.speed is None else super().render(task)
 
 
-@contextmanager
-def byte_bar(label: str, *, quiet: bool = False) -> Iterator[Callable[[int, int], None]]:
+def byte_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Callable[[int, int], None]]:
     """Show a progress bar, unless `quiet`. Yields a callback that takes the bytes done and the total."""
-    columns = (TextColumn(label), BarColumn(), DownloadColumn(), _Speed())
-    progress = Progress(*columns, console=console, disable=quiet)
+    return _bar(label, (DownloadColumn(), _Speed()), quiet)
+
+
+def row_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Callable[[int, int], None]]:
+    """Like `byte_bar`, for rows. The total is 0 while it is unknown."""
+    return _bar(label, (TextColumn("{task.completed:,} rows"), TimeElapsedColumn()), quiet, has_total=False)
+
+
+@contextmanager
+def _bar(
+    label: str, columns: tuple[ProgressColumn, ...], quiet: bool, *, has_total: bool = True
+) -> Iterator[Callable[[int, int], None]]:
+    progress = Progress(TextColumn(label), BarColumn(), *columns, console=console, disable=quiet)
     task = progress.add_task("", total=None)
 
     def update(done: int, total: int) -> None:
         # Show the bar only during the work, so that it does not overwrite a prompt before or after it.
         progress.start()
-        progress.update(task, completed=done, total=total)
-        if done >= total:
+        is_known = has_total or total > 0
+        progress.update(task, completed=done, total=total if is_known else None)
+        if is_known and done >= total:
             progress.stop()
 
     try:

@@ -3,6 +3,7 @@
 import os
 from pathlib import Path
 
+from node.app.folder.databases import source_files
 from node.app.folder.settings import Folder, Settings
 from node.base.types import Digest
 from node.edge.storage import make_private_folder
@@ -42,9 +43,10 @@ def extra_files_of(folder: Folder, settings: Settings, more: Path | None = None)
 
 
 def private_paths(folder: Folder, settings: Settings) -> list[Path]:
-    """What a data folder must not lead to: the member's own state and its passphrase. Raises `OSError`."""
+    """What a data folder must not lead to: the member's own state, passphrase and sources. Raises `OSError`."""
     paths = [path for name in dir(folder) if name != "root" and isinstance(path := getattr(folder, name), Path)]
     paths += [folder.root / "keys", folder.root / "logs"]
     paths += [path for path in folder.root.iterdir() if not path.is_dir()]
+    paths += source_files(folder.root, settings)
     elsewhere = (settings.passphrase_file, os.environ.get("CREDENTIALS_DIRECTORY"))
     return [*paths, *(folder.root / path for path in elsewhere if path)]

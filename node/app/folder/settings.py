@@ -37,6 +37,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal, Self
+from urllib.parse import unquote
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
@@ -106,6 +107,15 @@ def _check_mlflow(url: str) -> str:
     if parts is None or int(parts[1] or 0) > 65_535:
         raise ValueError('expected the URL of a tracking server, such as "https://mlflow.north.example"')
     return url.rstrip("/")
+
+
+def _check_source_url(url: str) -> str:
+    # Never quote the value, which may contain a password.
+    if not re.match(r"[a-z][a-z0-9_+]*://", url):
+        raise ValueError('expected a SQLAlchemy URL, such as "postgresql://lepton@db.north.example/warehouse"')
+    if re.match(r"[^:]*://[^/:]*:.*@", url, re.DOTALL) or re.search(r"(?i)(passw(or)?d|pwd)[ +]*=", unquote(url)):
+        raise ValueError("the URL must not contain a password; put it in a password_file")
+    return url
 
 
 def _check_no_proxy(entry: str) -> str:
@@ -282,6 +292,15 @@ class Network(_Strict):
         return self
 
 
+class DatabaseSource(_Strict):
+    """A database that `lepton data add --source NAME` can query. See docs/databases.md."""
+
+    url: Annotated[str, AfterValidator(_check_source_url), Field(repr=False)]
+    """A SQLAlchemy URL without a password, such as `postgresql://lepton@db.north.example/warehouse`."""
+    password_file: str | None = None
+    """A file with the password. Other users must not be able to read it."""
+
+
 class Settings(_Strict):
     """A member's settings, which `lepton init` creates in its folder. Unknown fields are errors.
 
@@ -315,6 +334,8 @@ class Settings(_Strict):
     compute: Compute = Compute()
     tasks: Tasks = Tasks()
     web: Web = Web()
+    sources: dict[Annotated[str, AfterValidator(_check_org)], DatabaseSource] = {}
+    """Databases, by name. Commands read them each time, so changes need no restart."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -418,7 +439,7 @@ def _check_owner(root: Path) -> None:
 
 def write_settings(root: Path, settings: Settings) -> None:
     """Write `node.toml`, without its tables."""
-    plain = {name: value for name, value in settings if value is not None and not isinstance(value, BaseModel)}
+    plain = {name: value for name, value in settings if not isinstance(value, BaseModel | dict | None)}
     # A JSON string is also a valid TOML string, with quotes and backslashes escaped.
     lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in plain.items()]
     Folder(root).settings.write_text(

@@ -8,12 +8,14 @@ from node.edge.vault.journal import OrphanCleanup
 from node.edge.vault.locations import redact, s3_endpoint
 from node.edge.vault.records import Damage, Received, Version
 from node.edge.vault.sources import Column, Source, open_source
+from node.edge.vault.streams import Content, Stream
 from node.edge.vault.vault import Problem, Vault
 
 __all__ = [
     "Busy",
     "ChunkStorage",
     "Column",
+    "Content",
     "Copies",
     "Copy",
     "Damage",
@@ -26,6 +28,7 @@ __all__ = [
     "Received",
     "Source",
     "SourceRefused",
+    "Stream",
     "Vault",
     "VaultError",
     "Version",

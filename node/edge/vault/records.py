@@ -167,8 +167,18 @@ class Records:
         folder = self._folder / version.name
         last = self.next_number(version.name) - 1
         self._write(folder / "last", str(last).encode())
+        if isinstance(version, Version):
+            self.origin_path(version).unlink(missing_ok=True)
         for suffix in (".json", ".chunks"):
             (folder / f"{version.number:06}{suffix}").unlink(missing_ok=True)
+        if not self._numbers(version.name):
+            # A damaged record does not tell which file is its own.
+            for path in folder.glob("*.origin"):
+                path.unlink()
+
+    def origin_path(self, version: Version) -> Path:
+        """The file that says how a version was made. It is not part of the record, which replicas include."""
+        return self._folder / version.name / f"{version.id.hex()}.origin"
 
     def _numbers(self, name: str) -> list[int]:
         return sorted(int(path.stem) for path in (self._folder / name).glob("[0-9]*.json"))

@@ -17,6 +17,7 @@ from typing import BinaryIO
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.base.crypto import SealError, open_sealed_with_any, seal
+from node.base.errors import ExplainedError
 from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
@@ -28,7 +29,8 @@ from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
-from node.edge.vault.sources import Source, SourceFile
+from node.edge.vault.sources import SourceFile
+from node.edge.vault.streams import Content
 from node.edge.vault.writing import Progress, VersionWriter
 
 KEY_BYTES = 32
@@ -163,7 +165,7 @@ class Vault:
 
     def add(
         self,
-        source: Source,
+        source: Content,
         name: str,
         *,
         label: str,
@@ -171,8 +173,12 @@ class Vault:
         now_ms: int,
         place: str | None = None,
         progress: Progress = lambda count: None,
+        origin: bytes | None = None,
     ) -> Version:
         """Encrypt and store a new version.
+
+        `origin` says how a snapshot of changing data was made, and is stored encrypted. Such data may return to an
+        earlier state, so only the newest version counts as a duplicate, and then gets this origin.
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
@@ -187,10 +193,18 @@ class Vault:
                 # Other versions may depend on the stored credentials, so a typo must not replace them.
                 chunks.check_writable()
                 self._credentials.keep(url)
-            return self._add(source, name, label, purpose, now_ms, chunks, progress)
+            return self._add(source, name, label, purpose, now_ms, chunks, progress, origin)
 
     def _add(
-        self, source: Source, name: str, label: str, purpose: str, now_ms: int, chunks: ChunkStorage, progress: Progress
+        self,
+        source: Content,
+        name: str,
+        label: str,
+        purpose: str,
+        now_ms: int,
+        chunks: ChunkStorage,
+        progress: Progress,
+        origin: bytes | None,
     ) -> Version:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
@@ -201,9 +215,7 @@ class Vault:
         writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
         try:
             fingerprint = writer.write(source, progress)
-            for existing in self.records.look(name)[0]:
-                if existing.fingerprint == fingerprint:
-                    raise DuplicateVersion(name, existing.number)
+            self._reject_duplicate(name, fingerprint, origin)
             writer.finish(source.files)
             version = Version(
                 owner=self._org,
@@ -224,6 +236,7 @@ class Vault:
                 added_ms=now_ms,
                 transaction=None,
             )
+            self._keep_origin(version, origin)
             self.records.keep(version)
         except BaseException:
             if journal is None:
@@ -241,6 +254,32 @@ class Vault:
         if journal is not None:
             journal.path.unlink()
         return version
+
+    def _reject_duplicate(self, name: str, fingerprint: bytes, origin: bytes | None) -> None:
+        versions = self.records.look(name)[0]
+        for existing in versions if origin is None else versions[-1:]:
+            if existing.fingerprint == fingerprint:
+                self._keep_origin(existing, origin)
+                raise DuplicateVersion(name, existing.number)
+
+    def _keep_origin(self, version: Version, origin: bytes | None) -> None:
+        if origin is not None:
+            path = self.records.origin_path(version)
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._write(path, self._sealer.seal(path.name, origin))
+
+    def origin(self, version: Version) -> bytes | None:
+        """The `origin` that an own version was added with, if any. Raises `VersionDamaged`, `OSError`."""
+        path = self.records.origin_path(version)
+        try:
+            return self._sealer.open(path.name, path.read_bytes())
+        except FileNotFoundError:
+            return None
+        except ExplainedError as error:
+            raise VersionDamaged(
+                f"cannot decrypt the query of version {version.number} of {version.name}: restore {path} from a "
+                "backup, or add the data set again"
+            ) from error
 
     def sweep(self) -> list[OrphanCleanup]:
         """Delete orphaned chunks from storage outside the vault's folder. Returns one result per location.

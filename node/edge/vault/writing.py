@@ -16,7 +16,8 @@ from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import MANIFEST_BYTES_MAX, ChunkBuffer, ChunkPosition, chunk_digest, seal_chunk
 from node.edge.vault.errors import VaultError
 from node.edge.vault.journal import ChunkJournal
-from node.edge.vault.sources import Source, SourceFile
+from node.edge.vault.sources import SourceFile
+from node.edge.vault.streams import Content
 
 WORKERS = 4
 """Number of threads. Encryption and writes release the GIL, so they run in parallel."""
@@ -56,7 +57,7 @@ class VersionWriter:
         self._free = [ChunkBuffer() for _ in range(IN_FLIGHT_MAX)]
         self._in_flight: deque[tuple[ChunkBuffer, Future[_Stored]]] = deque()
 
-    def write(self, source: Source, progress: Progress) -> bytes:
+    def write(self, source: Content, progress: Progress) -> bytes:
         """Encrypt and store all the data. Returns its keyed hash."""
         with ThreadPoolExecutor(WORKERS, thread_name_prefix="vault") as pool:
             try:

@@ -24,7 +24,7 @@ NODE_TABLES = {
     if isinstance(field.default, BaseModel)
 }
 PAGES: Mapping[str, Sections] = {
-    "node-toml.md": {"node.toml": settings.Settings, **NODE_TABLES},
+    "node-toml.md": {"node.toml": settings.Settings, **NODE_TABLES, "`[sources.NAME]`": settings.DatabaseSource},
     "job-file.md": {
         "Job file": jobfile.JobFile,
         "`[aggregation]`": protection_tables.AggregationTable,

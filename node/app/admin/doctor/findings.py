@@ -13,6 +13,7 @@ from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.snapshot import Snapshot
+from node.app.admin.doctor.sources import sources
 from node.app.common.timestamps import DAY_MS
 from node.app.common.units import counted
 
@@ -50,6 +51,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         compute,
         waiting,
         released_data,
+        sources,
         programs,
         devices,
         protocol,

@@ -31,6 +31,7 @@ from node.app.admin.doctor.snapshot import (
     PortInfo,
     Snapshot,
 )
+from node.app.admin.doctor.sources import probe_sources
 from node.app.common.timestamps import DAY_MS
 from node.app.common.versions import installed_cel_version
 from node.app.daemon.queries.grants import exposures
@@ -100,6 +101,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
         allows_unconfined=settings.learning.unconfined,
         devices=await probe_devices(root, settings, ask_daemon=daemon is not None, trains=tests_gpus),
         managed_cluster=settings.compute.cluster,
+        sources=await probe_sources(root, settings),
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )
 

@@ -214,6 +214,15 @@ class DeviceInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class SourceInfo:
+    """A database in `[sources]`."""
+
+    name: str
+    failure: str | None
+    """Why logging in failed; None if it worked."""
+
+
+@dataclass(frozen=True, slots=True)
 class Snapshot:
     """All facts about a member."""
 
@@ -244,6 +253,7 @@ class Snapshot:
     """None if jobs train on a Dask cluster."""
     managed_cluster: str | None = None
     """The class of the Dask cluster that the daemon starts on demand, if any."""
+    sources: tuple[SourceInfo, ...] = ()
     lepton: str = "lepton"
     """The command prefix for this member, for use in advice."""
     installed_version: str = __version__
