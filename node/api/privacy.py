@@ -3,15 +3,18 @@
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
+from difflib import get_close_matches
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.app.common.budgets import further_jobs, largest_epsilon
-from node.ledger.contracts import privacy
+from node.learning.spec.privacy import counted_noun, describe_unit
+from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.operator import Outcome, topics
 from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
+from node.operator.shapes import DataSet
 
 EPSILON_MIN, EPSILON_MAX = 0.01, 1000
 DELTA_MIN, DELTA_MAX = 1e-30, 0.01
@@ -19,9 +22,10 @@ _ACTIVE = ("proposed", "preparing", "training")
 
 
 class Privacy:
-    """Privacy budgets, which limit what all training jobs together may reveal about a row of a data set.
+    """Privacy budgets, which limit what all training jobs together may reveal about a row or a person.
 
-    Use `name` for this member's data sets and `owner/name` for others. Budgets need protocol version 2.
+    Use `name` for this member's data sets and `owner/name` for others. Budgets need protocol version 2, and
+    person-level ones version 3.
 
     Example::
 
@@ -54,46 +58,59 @@ class Privacy:
         org = self._session.settings.org
         return await self._session.client.query(topics.PRIVACY_CHARGE, job=job, data=data, org=org)
 
-    async def set_budget(self, name: str, *, epsilon: float, delta: float | None = None) -> Outcome:
+    async def set_budget(
+        self, name: str, *, epsilon: float, delta: float | None = None, unit: str | None = None
+    ) -> Outcome:
         """Set or change the budget of one of this member's registered data sets.
 
         Args:
             name: The data set.
             epsilon: The guarantee for all charged jobs together, including past ones.
             delta: The δ of that guarantee. Defaults to the current budget's, or 1e-5.
+            unit: The column that identifies a person. The budget then covers all of a person's rows, and jobs must
+                have this `[privacy] unit`. Defaults to the unit of the current budget or of past spending, or to rows.
 
         Raises:
-            InvalidArgument: An argument is out of range, or jobs have already spent more than `epsilon`.
+            InvalidArgument: An argument is out of range, the data set has no column `unit`, or jobs have already spent
+                more than `epsilon`, or anything in another unit.
         """
         session, data = self._session, await self._own(name)
         current = next(iter(await self.show(data)), None)
         if delta is None:
             delta = DEFAULT_DELTA if current is None else current["delta"]
-        if not EPSILON_MIN <= epsilon <= EPSILON_MAX:
-            raise InvalidArgument(f"epsilon must be between {EPSILON_MIN} and {EPSILON_MAX}, not {epsilon:g}")
-        if not DELTA_MIN <= delta <= DELTA_MAX:
-            raise InvalidArgument(
-                f"delta must be between {DELTA_MIN:g} and {DELTA_MAX}, not {delta:g}; choose well below 1 / rows"
-            )
-        limit, prior = cost_of(epsilon, delta), await session.client.query(topics.PRIVACY_PRIOR_USE, data=data)
+        prior = await session.client.query(topics.PRIVACY_PRIOR_USE, data=data)
+        warnings = list(_warnings(prior))
+        if unit is not None:
+            data_set = await session.data_set(data)
+            _check_unit(unit, data_set, prior, (await session.client.status())["protocol"])
+            warnings += _size_warnings(data_set)
+        # A daemon of an earlier release reports no unit.
+        new_unit = unit or prior.get("unit")
+        _check_range(epsilon, delta, new_unit)
+        limit = cost_of(epsilon, delta)
         if limit < prior["spent"]:
             spent = epsilon_of(prior["spent"], delta)
             raise InvalidArgument(
                 f"jobs have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget cannot be lower; to "
                 f"allow no further jobs, set it to {spent:.4f}"
             )
-        rows = [("data", data), ("budget", f"ε = {epsilon:g}, δ = {delta:g}")]
+        rows = [("data", data), ("budget", _guarantee(epsilon, delta, new_unit))]
         if current is not None:
-            rows.append(("replaces", f"ε = {current['epsilon']:g}, δ = {current['delta']:g}"))
+            rows.append(("replaces", _guarantee(current["epsilon"], current["delta"], current["unit"])))
         rows.append(("remaining", further_jobs(largest_epsilon(limit - prior["spent"], delta))))
-        rows.append(("effect", "Only private jobs may train on it. Keys and task results need your release."))
-        session.confirm(Question((*rows, *(("warning", warning) for warning in _warnings(prior)))))
+        jobs = "private jobs" if new_unit is None else "private jobs with this unit"
+        rows.append(("effect", f"Only {jobs} may train on it. Keys and task results need your release."))
+        session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
-        outcome = await session.submit(privacy.NAME, "set-budget", call)
-        return replace(outcome, notes=tuple(_warnings(prior)))
+        if unit is None:
+            outcome = await session.submit(privacy.NAME, "set-budget", call)
+        else:
+            outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, unit))
+        kept = [f"The budget remains per {describe_unit(new_unit)}."] if new_unit != unit else []
+        return replace(outcome, notes=(*kept, *warnings))
 
     async def remove_budget(self, name: str) -> Outcome:
-        """Remove a budget and all its restrictions. What was spent still counts if a budget is set again."""
+        """Remove a budget and all its restrictions. What was spent, and its unit, still count for a later budget."""
         data = await self._own(name)
         effect = "Any job may train on it, and members with a download or train grant receive its key."
         self._session.confirm(Question((("data", data), ("action", "remove the privacy budget"), ("effect", effect))))
@@ -128,6 +145,55 @@ async def note_withheld_key(session: Session, data: str, recipient: str) -> None
             )
 
 
+def _check_range(epsilon: float, delta: float, unit: str | None) -> None:
+    if not EPSILON_MIN <= epsilon <= EPSILON_MAX:
+        raise InvalidArgument(f"epsilon must be between {EPSILON_MIN} and {EPSILON_MAX}, not {epsilon:g}")
+    if not DELTA_MIN <= delta <= DELTA_MAX:
+        raise InvalidArgument(
+            f"delta must be between {DELTA_MIN:g} and {DELTA_MAX}, not {delta:g}; choose well below "
+            f"1 / {counted_noun(unit)}"
+        )
+
+
+def _check_unit(unit: str, data_set: DataSet, prior: PriorUse, protocol: int) -> None:
+    data = data_set["data"]
+    if protocol < privacy.UNITS_SINCE:
+        raise InvalidArgument(
+            f"a person-level budget needs protocol version {privacy.UNITS_SINCE}, but the network has {protocol}; to "
+            "adopt it, run: lepton network upgrade"
+        )
+    if unit == privacy.GROUP_IDS:
+        raise InvalidArgument(
+            f"{unit} is a function in the proposer's program, so a budget cannot rely on it; name the id column"
+        )
+    if not privacy.is_unit(unit):
+        raise InvalidArgument(
+            f"the unit must name a column, in 1 to {privacy.UNIT_CHARACTERS_MAX} printable characters"
+        )
+    columns = [column["name"] for column in (data_set["description"] or {}).get("columns", ())]
+    # The ledger lists only the first columns of a very wide table.
+    if 0 < len(columns) < sharing.COLUMNS_MAX and unit not in columns:
+        (closest,) = get_close_matches(unit, columns, n=1, cutoff=0)
+        raise InvalidArgument(f"{data} has no column {unit}; did you mean {closest}?")
+    if prior["spent"] and unit != prior["unit"]:
+        raise InvalidArgument(
+            f"jobs were charged to {data} per {describe_unit(prior['unit'])}, which cannot be converted to a guarantee "
+            f"per {describe_unit(unit)}. For a budget that covers only future jobs, add the data under another name"
+        )
+
+
+def _guarantee(epsilon: float, delta: float, unit: str | None) -> str:
+    return f"ε = {epsilon:g}, δ = {delta:g}" + ("" if unit is None else f" per {describe_unit(unit)}")
+
+
+def _size_warnings(data_set: DataSet) -> Iterator[str]:
+    if (description := data_set["description"]) is not None:
+        yield (
+            f"The budget does not cover the data set's size ({description['plain_bytes']:,} bytes), which is on the "
+            "ledger and lets members estimate its number of rows."
+        )
+
+
 def _warnings(prior: PriorUse) -> Iterator[str]:
     if holders := prior["key_holders"]:
         yield f"The budget cannot bind members that already have the rows or a key: {', '.join(holders)}."
@@ -149,6 +215,7 @@ def _in_epsilon(budget: LedgerBudget) -> PrivacyBudget:
         "next_epsilon": largest_epsilon(budget["limit"] - budget["spent"], delta),
         "limit": budget["limit"],
         "spent": budget["spent"],
+        "unit": budget.get("unit"),
         "charges": [{**charge, "epsilon": epsilon_of(charge["cost"], delta)} for charge in budget["charges"]],
         "uncharged_jobs": budget["uncharged_jobs"],
         "key_holders": budget["key_holders"],

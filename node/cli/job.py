@@ -197,8 +197,9 @@ def approve(
 
     Shows the job's protections and what the others will learn. On a terminal, it then asks for confirmation.
 
-    Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. For a
-    file it also records a salted hash; for a data set, its name, its version and the grant that you use.
+    Your rows stay on this machine. The ledger permanently records your approval and your number of training rows or,
+    with a privacy unit, of persons. For a file it also records a salted hash; for a data set, its name, its version and
+    the grant that you use.
 
     The grant's purpose must match the job's purpose exactly. If the grant ends, you are removed from the job.
 

@@ -18,7 +18,7 @@ from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe import GROUP_IDS, Recipe
 from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
@@ -137,6 +137,7 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
         "allow_trees = false",
         "k_min without allow_trees = true",
         "any epsilon_max or norm_max",
+        "any unit",
         f"values_max below {trial.update_values:,}",
     ]
     limits.append(f"contributors_min above {tried.minimum or 'the number of participants'}")
@@ -282,7 +283,14 @@ def _policy_rows(recipe: bytes, secure: bool | Literal["auto"], minimum: int | N
         guarantee = f"{privacy.epsilon:g} (at δ = {privacy.delta:g})"
         epsilon = f"epsilon_max below {guarantee} blocks the job"
         budget = f"a data set with a budget must have room for a job with ε = {guarantee}"
-    limits = [epsilon, f"contributors_min above {minimum or 'the minimum per round'} blocks the job"]
+    unit, units = None if privacy is None else privacy.unit, "any unit blocks the job"
+    if unit == GROUP_IDS:
+        budget = f"any budget blocks the job, because {GROUP_IDS} is not an id column"
+    elif unit is not None:
+        budget, units = f"{budget}, and have the unit {unit}", f"a unit other than {unit} blocks the job"
+    elif privacy is not None:
+        budget += ", and have no unit"
+    limits = [epsilon, units, f"contributors_min above {minimum or 'the minimum per round'} blocks the job"]
     if secure is not True:
         condition = f" if it has fewer than {AUTO_PARTICIPANTS_MIN} participants" if secure else ""
         limits.insert(0, f"require_secure blocks the job{condition}")

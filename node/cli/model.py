@@ -31,7 +31,7 @@ from node.cli.metrics import number
 from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import describe_privacy
+from node.learning.spec.privacy import counted_noun, describe_privacy
 from node.learning.trees.objectives import child_weight_of
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
@@ -191,7 +191,8 @@ def show(
         print_json(described)
         return
     rows = [("digest", info.digest), *_size_rows(info)]
-    if privacy := describe_privacy(JobSpec.from_json(info.preparation["recipe"]).recipe):
+    recipe = JobSpec.from_json(info.preparation["recipe"]).recipe
+    if privacy := describe_privacy(recipe):
         rows.append(("differential privacy", privacy))
     if base := info.preparation.get("fine_tuned_from"):
         rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))
@@ -205,7 +206,8 @@ def show(
             for org, part in record["contributors"].items()
         ]
         if info.trees is None:
-            print_table("contributors", ["member", "training rows", "held-out metric", "data hash"], contributors)
+            count = f"training {counted_noun(recipe.privacy_unit)}"
+            print_table("contributors", ["member", count, "held-out metric", "data hash"], contributors)
         else:
             print_table(
                 "contributors", ["member", "training rows", "data hash"], [(*row[:2], row[3]) for row in contributors]

@@ -69,6 +69,7 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
     """Verify a card, and print what it proves and what it does not."""
     # Imported here because it loads NumPy, which would slow down every other command.
     from node.api.model_cards import verify_card
+    from node.learning.spec.privacy import counted_noun, describe_unit
 
     verified = verify_card(path, genesis=genesis, model=model)
     if as_json:
@@ -90,12 +91,15 @@ def show_verified_card(path: Path, genesis: Path, model: Path | None, *, as_json
         ("sums" if verified.is_trees else "round", str(verified.model_round)),
         ("block", f"{verified.height}, signed by {', '.join(verified.signed_by)}"),
     ]
+    if verified.privacy_unit is not None:
+        rows.append(("differential privacy", f"per {describe_unit(verified.privacy_unit)}"))
     print_table("", ["", ""], [(label, sanitize(value, keep_newlines=False)) for label, value in rows])
     for warning in verified.warnings:
         print_text(f"WARNING: {warning}")
     if verified.state == "failed":
         print_text("The job FAILED before it was complete; the card gives the reason.")
-    print_text("Row counts, data fingerprints and metrics are the members' own statements, as recorded on the ledger.")
+    counts = "Row counts" if verified.privacy_unit is None else f"Counts of {counted_noun(verified.privacy_unit)}"
+    print_text(f"{counts}, data fingerprints and metrics are the members' own statements, as recorded on the ledger.")
     if verified.has_unverified_trees:
         print_text("NOT verified: the losses and feature importances, which need the model file.")
     if verified.has_unverified_results:

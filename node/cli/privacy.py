@@ -6,6 +6,7 @@ import typer
 
 from node.app.common.budgets import further_jobs
 from node.cli.common import CommandError, Json, Yes, call_member, print_json, print_table, print_text, publish
+from node.learning.spec.privacy import describe_unit
 from node.operator.privacy_shapes import JobUse, PrivacyBudget
 
 commands = typer.Typer(
@@ -28,6 +29,14 @@ def budget(
     delta: Annotated[
         float | None, typer.Option(help="The δ at which ε holds. Default: the current budget's, or 1e-5.")
     ] = None,
+    unit: Annotated[
+        str | None,
+        typer.Option(
+            metavar="COLUMN",
+            help="The column that identifies a person, so that ε covers all of a person's rows. Jobs must have this "
+            "unit. Default: the current unit, or rows.",
+        ),
+    ] = None,
     remove: Annotated[bool, typer.Option("--remove", help="Remove the budget and all its restrictions.")] = False,
     yes: Yes = False,
     json: Json = False,
@@ -37,9 +46,11 @@ def budget(
     All its versions and grantees share the budget. Your daemon then releases its key to nobody, and holds the results
     of other members' tasks on it for your review. Jobs that were approved earlier continue without it.
 
-    Example: lepton privacy budget patients --epsilon 8
+    The unit cannot change once a job has spent anything, even if the budget is removed and set again.
+
+    Example: lepton privacy budget patients --epsilon 8 --unit patient_id
     """
-    if remove and epsilon is None and delta is None:
+    if remove and epsilon is None and delta is None and unit is None:
         done = f"Removed the privacy budget of {dataset}."
         publish(context.obj, lambda member: member.privacy.remove_budget(dataset), yes=yes, json=json, done=done)
         return
@@ -47,11 +58,11 @@ def budget(
         raise CommandError("specify either --epsilon, such as --epsilon 8, or --remove")
     publish(
         context.obj,
-        lambda member: member.privacy.set_budget(dataset, epsilon=epsilon, delta=delta),
+        lambda member: member.privacy.set_budget(dataset, epsilon=epsilon, delta=delta, unit=unit),
         yes=yes,
         json=json,
-        done=f"Set the privacy budget of {dataset} to ε = {epsilon:g}. To train on it, approve a private job with "
-        f"--dataset {dataset}.",
+        done=f"Set the privacy budget of {dataset} to ε = {epsilon:g}{_per(unit)}. To train on it, approve a private "
+        f"job with --dataset {dataset}.",
     )
 
 
@@ -110,13 +121,17 @@ def withhold_key(context: typer.Context, dataset: OwnDataSet, to: Recipient, jso
     publish(context.obj, lambda member: member.privacy.withhold_key(dataset, to), json=json, done=done)
 
 
+def _per(unit: str | None) -> str:
+    return "" if unit is None else f" per {describe_unit(unit)}"
+
+
 def _cells(use: JobUse) -> tuple[str, str, str, str]:
     return use["job"][:12], use["name"], use["org"], use["state"]
 
 
 def _print_budget(entry: PrivacyBudget) -> None:
     data, remaining = entry["data"], 1 - entry["spent"] / entry["limit"]
-    print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}")
+    print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}{_per(entry['unit'])}")
     print_text(f"Spent ε = {entry['spent_epsilon']:g}. {remaining:.0%} remains: {further_jobs(entry['next_epsilon'])}.")
     rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
     rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]

@@ -10,11 +10,11 @@ from node.app.formats.jobfile import JobFileError
 from node.base.codec import encode
 from node.cli.jobterms import print_job
 from node.cli.metrics import print_metrics
-from node.ledger.contracts.training import JobTerms, ProposeJob
+from node.ledger.contracts.training import Approve, JobTerms, ProposeJob
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
-from tests.tools.sharing import add_rows
+from tests.tools.sharing import add_rows, say
 
 JOB = {
     "name": "illness",
@@ -60,6 +60,31 @@ async def test_the_api_and_the_dashboard_state_the_protections_and_the_charge(tm
         assert "<dt>m1/scarce</dt>" in page
         assert "每行数据满足 ε = 4" in chinese
         assert "Privacy budgets" in data_page
+
+
+async def test_the_views_name_the_unit_as_text_and_count_persons(tmp_path, capsys):
+    unit = "<b>[red]id"
+    async with (
+        Cluster(members=2, network="memory") as cluster,
+        dashboard(cluster) as (m1, _, browser),
+        Member(m1.folder.root) as member,
+    ):
+        await add_rows(cluster, "m1/visits", f"{unit},age,ill\n1,30,1\n", tmp_path)
+        await member.privacy.set_budget("visits", epsilon=8, unit=unit)
+        proposed = await member.jobs.propose(job_file(tmp_path, privacy={"epsilon": 4, "unit": unit}))
+        await say(cluster, "m1", "training", "approve", Approve(bytes.fromhex(proposed.id), bytes(32), 77))
+
+        job_page, data_page = [(await browser.open(path))[2] for path in (f"/jobs/{proposed.id}", "/data")]
+        chinese = (await browser.open(f"/jobs/{proposed.id}", **{"Accept-Language": "zh"}))[2]
+        print_job(await member.jobs.get(proposed.id))
+
+    assert "<dt>Training persons</dt><dd>77</dd>" in job_page
+    for page in (job_page, data_page, chinese):
+        assert html.escape(unit) in page
+        assert unit not in page
+    printed = capsys.readouterr().out
+    assert "training persons" in printed
+    assert unit in printed
 
 
 async def test_at_version_1_auto_is_off_and_true_is_an_error(tmp_path):

@@ -80,7 +80,17 @@ class Story:
         return receipt.transaction
 
     def start(
-        self, recipe=RECIPE, *, aggregation=None, cost=None, used=None, patience=None, without=(), exact=None, **changes
+        self,
+        recipe=RECIPE,
+        *,
+        aggregation=None,
+        cost=None,
+        used=None,
+        patience=None,
+        without=(),
+        exact=None,
+        unit=None,
+        **changes,
     ):
         """Propose and approve the job, and close round 0. It starts early if `without` names participants.
 
@@ -94,7 +104,7 @@ class Story:
         if view(self.society.state, t.CONTRACT).protocol >= t.PROPOSE_JOB_SINCE:
             start_with = len(self.orgs) if without else None
             options = t.JobOptions(proposal.aggregation, patience=patience, privacy_cost=cost, start_with=start_with)
-            options = replace(options, exact=exact is not None)
+            options = replace(options, exact=exact is not None, privacy_unit=unit)
             self.id = self.call(self.orgs[0], "propose-job", t.ProposeJob(terms, t.named_terms(options)))
         elif without:
             self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))

@@ -122,7 +122,11 @@ class ApprovedRows:
         `declared` are the data sets that the approval names. Raises `OSError`.
         """
         budgeted = set(privacy.budgeted(self._state, self._org))
-        if budgeted and budgeted.isdisjoint(declared):
+        if charged := budgeted.intersection(declared):
+            # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
+            units = {None, *(privacy.unit_of(self._state, data) for data in charged)}
+            budgeted = {data for data in budgeted if privacy.unit_of(self._state, data) not in units}
+        if budgeted:
             await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
 
     async def release(self, job: Digest) -> None:

@@ -21,6 +21,7 @@ from node.app.common.disclosures import (
 )
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
+from node.learning.spec.recipe import GROUP_IDS
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
@@ -52,6 +53,14 @@ ROBUST_ON: Final = (
     "On ({rule}). Up to {faults} of the {count} participants may be malicious, and {signers} must agree on each sum."
 )
 PRIVACY_ON: Final = "On. ε = {epsilon} and δ = {delta} for each row over the whole job, even if all others collude."
+PRIVACY_PER_PERSON: Final = (
+    "On. ε = {epsilon} and δ = {delta} for all rows of each person, as the column {unit} identifies them, over the "
+    "whole job, even if all others collude. A person who appears at several members is protected at each separately."
+)
+PRIVACY_PER_GROUP: Final = (
+    "On. ε = {epsilon} and δ = {delta} for each group that the program's group_ids defines, over the whole job, even "
+    "if all others collude. Review the program: nothing else checks that a group is a person."
+)
 LARGE_DELTA: Final = "At the usual δ = {usual_delta}, this is ε = {usual_epsilon}."
 CUSTOM_PROGRAM: Final = "This holds only if the job's program is honest and treats examples independently."
 STARTING_MODEL: Final = "ε excludes whatever the starting model already reveals."
@@ -63,6 +72,9 @@ REPRODUCIBLE: Final = (
 LEARN_ROWS_AND_SCORES: Final = (
     "All members learn your row count, your validation scores and the rounds that you contribute to."
 )
+LEARN_PERSONS: Final = "All members learn your number of persons and the rounds that you contribute to."
+LEARN_GROUPS: Final = "All members learn your number of groups and the rounds that you contribute to."
+LEARN_SIZE: Final = "If your data set is registered, they also know its size in bytes."
 LEARN_MODELS: Final = "Participants also get every round's model."
 LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
 LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can be dominated by the heaviest ones."
@@ -98,7 +110,9 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
     """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
     spec = JobSpec.lenient(job.terms.recipe)
     privacy = None if spec.is_trees else spec.privacy
-    if privacy is None or privacy.cost != job.privacy_cost or privacy.rounds < job.terms.rounds:
+    if privacy is None or privacy.rounds < job.terms.rounds:
+        return None
+    if (privacy.cost, privacy.unit) != (job.privacy_cost, job.privacy_unit):
         return None
     return {"epsilon": privacy.epsilon, "delta": privacy.delta, "max_grad_norm": privacy.max_grad_norm}
 
@@ -167,8 +181,9 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
     if privacy is None or cost is None:
         is_claimed = cost is not None or spec.claims_privacy
         return Protection("privacy", (PRIVACY_INVALID if is_claimed else PRIVACY_OFF,))
-    sentences = [PRIVACY_ON]
-    values = {"epsilon": f"{privacy['epsilon']:g}", "delta": f"{privacy['delta']:g}"}
+    unit = job.get("privacy_unit")
+    sentences = [PRIVACY_ON if unit is None else PRIVACY_PER_GROUP if unit == GROUP_IDS else PRIVACY_PER_PERSON]
+    values = {"epsilon": f"{privacy['epsilon']:g}", "delta": f"{privacy['delta']:g}", "unit": unit}
     if privacy["delta"] > DEFAULT_DELTA:
         # A large δ would let a proposer advertise a small ε with little noise.
         sentences.append(LARGE_DELTA)
@@ -182,13 +197,15 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
 
 def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
     if job["privacy"]:
-        public, models, updates = LEARN_ROWS, LEARN_MODELS, LEARN_NOISY_UPDATES
+        unit = job.get("privacy_unit")
+        public = [LEARN_ROWS] if unit is None else [LEARN_GROUPS if unit == GROUP_IDS else LEARN_PERSONS, LEARN_SIZE]
+        models, updates = LEARN_MODELS, LEARN_NOISY_UPDATES
     else:
-        public = LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS
+        public = [LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS]
         models, updates = LEARN_MODELS_AND_STATISTICS if spec.has_columns else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
     adds_categories = spec.has_open_columns and not spec.claims_start
-    sentences = [public, models, *[LEARN_CATEGORIES] * adds_categories, *[updates] * (not hides_updates)]
+    sentences = [*public, models, *[LEARN_CATEGORIES] * adds_categories, *[updates] * (not hides_updates)]
     columns = {} if job["privacy"] else {"split": spec.split_column, "weight": spec.weight_column}
     named = {use: name for use, name in columns.items() if name is not None}
     sentences += [*[LEARN_SPLIT] * ("split" in named), *[LEARN_WEIGHT] * ("weight" in named)]

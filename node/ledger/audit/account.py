@@ -10,11 +10,13 @@ from typing import Any
 from node.base.codec import decode
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
-from node.ledger.audit.selection import LEFT_OUT, event_of, own_data, payload_of, settlements
+from node.ledger.audit.selection import LEFT_OUT, audited_payload, event_of, own_data, settlements
 from node.ledger.contracts import access, agreements, privacy, sharing, studies
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.training import JobEvent, ProposeJob
+from node.ledger.contracts.training.options import parse_options
 from node.ledger.inclusion import ProvenTransaction
+from node.ledger.protocol import LATEST
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 _STATISTICS = "statistics"
@@ -137,14 +139,18 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
         reason=receipt.reason,
         events=tuple(event.name for event in receipt.events),
     )
-    payload = payload_of(body.contract, body.method, body.payload)
+    payload = audited_payload(entry.transaction, receipt)
     row = _with_payload(row, payload)
     if isinstance(payload, privacy.SetBudget) and receipt.accepted:
         delta = float(payload.delta)
-        row = replace(row, words=f"privacy budget: ε = {epsilon_of(payload.limit, delta):g}, δ = {delta:g}")
+        words = f"privacy budget: ε = {epsilon_of(payload.limit, delta):g}, δ = {delta:g}"
+        units = (decode(str, event.body) for event in receipt.events if event.name == privacy.PER_PERSON)
+        row = replace(row, words=", ".join((words, *map(_per_unit, units))))
     # Before its protocol version, the method is unknown, and releases without it must derive the same row.
     if isinstance(payload, ProposeJob) and receipt.code != "unknown-method":
         row = replace(row, job=row.transaction, purpose=payload.terms.purpose)
+        if receipt.accepted and (unit := parse_options(payload.named, LATEST).privacy_unit) is not None:
+            row = replace(row, words=f"differential privacy {_per_unit(unit)}")
     if body.contract == studies.CONTRACT and payload is not None:
         row = _with_study(row, payload)
     for emitted in receipt.events:
@@ -163,6 +169,10 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
                 words=row.words or ("" if row.call == "access.fetch" else event.words),
             )
     return row
+
+
+def _per_unit(unit: str) -> str:
+    return "per group that the program defines" if unit == privacy.GROUP_IDS else f"per person ({unit})"
 
 
 def _with_study(row: Row, payload: Any) -> Row:

@@ -1,12 +1,12 @@
 """Reads what the ledger records about a training job that has ended, key by key, so that it can be proven.
 
-Model cards contain proofs of exactly the keys that `read_job` or `read_exact_job` reads. Reading another key needs a
-new card format.
+Model cards contain proofs of exactly the keys that `read_job`, `read_job_with_unit` or `read_exact_job` reads. Reading
+another key needs a new card format.
 """
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import access, privacy, sharing
@@ -14,7 +14,7 @@ from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import store
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.exact_types import Ending, Finished
-from node.ledger.contracts.training.options import NamedTerms, parse_options
+from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum
 from node.ledger.contracts.training.types import (
     AggregationRecord,
@@ -64,6 +64,8 @@ class JobRecord:
     """The steps that members reported for each round's model, without the rounds that have none."""
     false_sums: tuple[FalseSum, ...]
     uses: tuple[DataUse, ...]
+    privacy_unit: str | None = None
+    """The privacy unit in the terms; empty if they have none. None if it was not read."""
 
     @property
     def trained(self) -> tuple[TrainingRound, ...]:
@@ -126,6 +128,12 @@ def read_job(ledger: Readable, id_: Digest) -> JobRecord:
     )
 
 
+def read_job_with_unit(ledger: Readable, id_: Digest) -> JobRecord:
+    """Like `read_job`, with the privacy unit."""
+    unit = _read_options(View(ledger, store.CONTRACT), id_).privacy_unit
+    return replace(read_job(ledger, id_), privacy_unit=unit or "")
+
+
 def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
     """Read the records of an exact job outside a study. Raises `Unprovable` unless all participants finished it.
 
@@ -133,7 +141,7 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
     """
     training = View(ledger, store.CONTRACT)
     proposed, job = _read_ended(training, id_)
-    options = parse_options((training.load(NamedTerms, store.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
+    options = _read_options(training, id_)
     if not options.exact or options.study is not None:
         raise Unprovable(f"job {id_.hex()[:16]} is not an exact training job, so it cannot have trained trees")
     finished = training.load(Finished, store.finished_key(id_))
@@ -153,6 +161,10 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
         false_sums=(),
         uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
     )
+
+
+def _read_options(training: View, id_: Digest) -> JobOptions:
+    return parse_options((training.load(NamedTerms, store.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
 
 
 def _read_ended(training: View, id_: Digest) -> tuple[Proposed, Job]:

@@ -58,7 +58,7 @@ class Concern:
     def takes(self, transaction: Transaction, receipt: Receipt) -> bool:
         """Whether a transaction concerns the subject."""
         body = transaction.body
-        payload = payload_of(body.contract, body.method, body.payload) if body.contract in AUDITED else None
+        payload = audited_payload(transaction, receipt) if body.contract in AUDITED else None
         named = _Named(transaction, payload, receipt)
         if not self._is_about(transaction, receipt, named):
             return False
@@ -123,6 +123,16 @@ def own_data(org: OrgId, payload: Any) -> set[str]:
         return {f"{org}/{name}" for name in rules.data}
     has_own_name = hasattr(payload, "commitment") and hasattr(payload, "name")
     return {f"{org}/{payload.name}"} if has_own_name else set()
+
+
+def audited_payload(transaction: Transaction, receipt: Receipt) -> Any:
+    """The part of a transaction's payload that an audit reads; None if there is none."""
+    body = transaction.body
+    payload = payload_of(body.contract, body.method, body.payload)
+    if isinstance(payload, privacy.SetPersonBudget):
+        # Before its protocol version, the method is unknown, and releases without it must derive the same audit.
+        return None if receipt.code in ("unknown-method", "unknown-contract") else payload.budget
+    return payload
 
 
 def payload_of(contract: str, method: str, payload: bytes) -> Any:

@@ -25,7 +25,7 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.access import Ask, Fetch, Grant, Refuse, Revoke
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.membership import Leave
-from node.ledger.contracts.privacy import SetBudget
+from node.ledger.contracts.privacy import SetBudget, SetPersonBudget
 from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
 from node.ledger.contracts.sharing import Authorize, Register, Unauthorize
 from node.ledger.contracts.training import Approve, JobTerms, Used
@@ -606,6 +606,21 @@ def test_an_audit_shows_a_job_with_named_terms_and_what_it_spent(tmp_path_factor
     assert (proposed.call, proposed.job, proposed.purpose) == ("training.propose-job", job, "research")
     charged = epsilon_of(2 * cost_of(2))
     assert (stopped.job, stopped.words) == (job, f"refund to ada/rows: ada spent ε = 2 of ε = {charged} at δ = 1e-05")
+
+
+@pytest.mark.parametrize(("protocol", "words"), [(2, []), (3, ["privacy budget: ε = 8, δ = 1e-05, per person (id)"])])
+def test_a_person_level_budget_is_audited_from_its_protocol_version(
+    tmp_path_factory: pytest.TempPathFactory, protocol: int, words: list[str]
+) -> None:
+    chain = Chain("ada", "bob", protocol=protocol)
+    chain.call("ada", "sharing", "register", Register("rows", FIRST))
+    chain.call("ada", "privacy", "set-person-budget", SetPersonBudget(SetBudget("ada/rows", cost_of(8), "1e-05"), "id"))
+
+    for reader in reading(chain, tmp_path_factory):
+        audit = next(gather(reader, ROWS))
+
+    verify_audit(chain.founding.genesis, audit, verify_hash)
+    assert [row.words for row in rows(audit)[1:]] == words
 
 
 def test_propose_job_names_no_job_before_its_protocol_version(tmp_path_factory: pytest.TempPathFactory) -> None:

@@ -8,7 +8,8 @@ the old renderer kept for the cards that exist. For the same reason, this packag
 its own wording. `tests/unit/app/formats/cards/` has cards that every version must verify.
 
 Format 2 omits the settings that a program's own loop ignores. Format 3 is for tree jobs: it proves only their last
-sum, and quotes `node.app.common.disclosures`. Other jobs get format 1, which earlier releases verify.
+sum, and quotes `node.app.common.disclosures`. Format 4 is for jobs with a privacy unit, which it proves and names.
+Other jobs get format 1, which earlier releases verify.
 """
 
 from node.app.formats.modelcard.file import ModelCardError, VerifiedCard, read_record, verify_card, write_card

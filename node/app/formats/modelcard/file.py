@@ -1,16 +1,17 @@
 """Writes a model card with its embedded proofs, and verifies a card and the model file that it describes."""
 
 import hashlib
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from node.app.formats.modelcard import trees
 from node.app.formats.modelcard.forest_summary import ForestSummary, read_forest_summary, summarize_forest
 from node.app.formats.modelcard.loops import Loop, loop_of
 from node.app.formats.modelcard.own_results import OwnResults, read_own_results
 from node.app.formats.modelcard.page import render
-from node.app.formats.modelcard.terms import recipe_in, recipe_of
+from node.app.formats.modelcard.terms import claims_unit, guarantee, recipe_in, recipe_of
 from node.app.formats.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
 from node.base import crypto
 from node.base.codec import encode
@@ -20,7 +21,7 @@ from node.base.types import Digest, Genesis
 from node.learning.spec.approval import has_recipe
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
-from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job
+from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.types import Proposed
@@ -28,9 +29,10 @@ from node.ledger.errors import Unprovable, Untrusted
 from node.ledger.state import Readable
 from node.ml.ports import LearnerError
 
-FORMAT: Final = 3
+FORMAT: Final = 4
 """The latest format."""
 TREES_FORMAT: Final = 3
+UNIT_FORMAT: Final = 4
 
 
 class ModelCardError(ExplainedError):
@@ -88,13 +90,17 @@ class VerifiedCard:
     """Whether the job trained trees. `model_round` then counts its sums."""
     has_unverified_trees: bool = False
     """Whether the card has losses and feature importances, but no model file was given to check them against."""
+    privacy_unit: str | None = None
+    """The column that identifies the persons whom the job's ε protects, or `group_ids`. None for other jobs."""
 
 
-def read_record(ledger: Readable, job: Digest) -> JobRecord:
-    """The records that a job's card shows. Raises `Unprovable` unless the job has ended and has a model."""
+def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobRecord:
+    """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
     proposed = View(ledger, training.CONTRACT).load(Proposed, training.proposed_key(job))
-    has_trees = proposed is not None and trees.is_trees(recipe_in(proposed))
-    return read_exact_job(ledger, job) if has_trees else read_job(ledger, job)
+    recipe = {} if proposed is None else recipe_in(proposed)
+    if trees.is_trees(recipe):
+        return read_exact_job(ledger, job)
+    return read_job_with_unit(ledger, job) if version >= UNIT_FORMAT and claims_unit(recipe) else read_job(ledger, job)
 
 
 def write_card(
@@ -169,13 +175,20 @@ def verify_card(
         time_ms=header.time_ms,
         signed_by=tuple(signed.org for signed in certified.certificate.signatures),
         has_unverified_results=bool(embedded.own_results),
-        warnings=_warnings(version, loop_of(recipe_of(record))),
+        warnings=_warnings(version, recipe_of(record)),
         is_trees=version == TREES_FORMAT,
         has_unverified_trees=summary is not None and model is None,
+        privacy_unit=record.privacy_unit if guarantee(record, recipe_of(record)) else None,
     )
 
 
-def _warnings(version: int, loop: Loop) -> tuple[str, ...]:
+def _warnings(version: int, recipe: Mapping[str, Any]) -> tuple[str, ...]:
+    if version < TREES_FORMAT and claims_unit(recipe):
+        return (
+            "Do not rely on the row counts or on Differential privacy: the job's recipe has a privacy unit, which this "
+            "card's format cannot describe. Ask a member to create the card again with the current release.",
+        )
+    loop = loop_of(recipe)
     if version > 1 or loop is Loop.LEPTON:
         return ()
     settings = "Local training" if loop in (Loop.TRAIN_FUNCTION, Loop.UNKNOWN) else "Local training and Validation"
@@ -190,18 +203,21 @@ def _render(
     genesis: Genesis, embedded: Embedded, proof: str, version: int | None, verify: Verifier
 ) -> tuple[JobRecord, str]:
     """The proven record and its page. Without a `version`, it has the earliest format that describes the job."""
-    _, record = verify_query(genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job), verify)
+    _, record = verify_query(
+        genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job, version or FORMAT), verify
+    )
     try:
         own = read_own_results(embedded.own_results, record) if embedded.own_results else None
     except ValueError as error:
         raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
-    if trees.is_trees(recipe_of(record)) != isinstance(embedded, EmbeddedTrees):
+    has_unit, has_trees = record.privacy_unit is not None, trees.is_trees(recipe_of(record))
+    if has_trees != isinstance(embedded, EmbeddedTrees) or (version == UNIT_FORMAT and not has_unit):
         raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
     if isinstance(embedded, EmbeddedTrees):
         summary, element = _embedded_summary(embedded, record), CARD.element(TREES_FORMAT, proof)
         return record, trees.render(genesis.body.name, embedded.excerpt.path.target, record, summary, own, element)
     loop = Loop.LEPTON if version == 1 else loop_of(recipe_of(record))
-    version = version or (1 if loop is Loop.LEPTON else 2)
+    version = version or (UNIT_FORMAT if has_unit else 1 if loop is Loop.LEPTON else 2)
     element = CARD.element(version, proof)
     return record, render(genesis.body.name, embedded.excerpt.path.target, record, own, element, loop)
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from node.app.formats.modelcard.charts import COLOURS, GREY, Series, axis, line_chart, participation_chart
 from node.app.formats.modelcard.markup import Html, badge, digest, join, note, quoted, rounds_text, section, table, tag
+from node.app.formats.modelcard.terms import counted
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import TrainingRound
@@ -47,9 +48,10 @@ def contributions_section(record: JobRecord) -> Html:
         "proven",
         table(("Member", "Weight", "Rounds contributed", "Rounds missed", "Updates in this model"), rows, numeric=True),
         note(
-            "A robust rule ignores row counts. "
+            f"A robust rule ignores {counted(record)} counts. "
             if record.protection.aggregation.is_robust
-            else "Weights follow the declared row counts, up to the cap. The others share an absent member's weight. ",
+            else f"Weights follow the declared {counted(record)} counts, up to the cap. The others share an absent "
+            "member's weight. ",
             f"This model contains the updates up to round {result:,}.",
         ),
         participation_chart(contributed, len(trained)) if trained else "",
@@ -66,10 +68,11 @@ def data_section(record: JobRecord) -> Html:
     """What each member declared about its data, and the grants that the ledger checked."""
     declared = [(approval.org, f"{approval.rows:,}", digest(approval.data)) for approval in record.job.approvals]
     parts = [
-        table(("Member", "Rows", "Data fingerprint"), declared),
+        table(("Member", f"{counted(record).capitalize()}s", "Data fingerprint"), declared),
         note(
-            "Each member signed its row count and fingerprint when it approved the job. A fingerprint is a salted hash "
-            "of a file, or the Merkle root of a registered data set. The ledger does not check them against the rows."
+            f"Each member signed its {counted(record)} count and fingerprint when it approved the job. A fingerprint "
+            "is a salted hash of a file, or the Merkle root of a registered data set. The ledger does not check them "
+            "against the rows."
         ),
     ]
     if not record.uses:

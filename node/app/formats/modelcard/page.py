@@ -54,7 +54,7 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
     tiles = [
         (f"{len(contributors)} of {participants}", "participants contributed"),
         (f"{len(record.trained):,} of {job_terms.rounds:,}", "rounds completed"),
-        (f"{rows:,}", "rows of the contributors, as declared"),
+        (f"{rows:,}", f"{terms.counted(record)}s of the contributors, as declared"),
     ]
     reported, clipping = record.metrics.get(result.training_round), members.clipping_warning(record, recipe)
     if reported and clipping is None:
@@ -63,7 +63,8 @@ def _summary(network: str, record: JobRecord, recipe: Mapping[str, Any]) -> Html
         tiles.append((members.metric_text(value), label))
     if (promised := terms.guarantee(record, recipe)) is not None:
         epsilon, delta = terms.at_usual_delta(*promised)
-        tiles.append((f"ε = {epsilon:g}", f"for this job, at δ\N{NO-BREAK SPACE}=\N{NO-BREAK SPACE}{delta:g}"))
+        per = f"per {terms.counted(record)} " if record.privacy_unit else ""
+        tiles.append((f"ε = {epsilon:g}", f"{per}for this job, at δ\N{NO-BREAK SPACE}=\N{NO-BREAK SPACE}{delta:g}"))
     warnings: list[str] = []
     if job.state is JobState.FAILED:
         warnings.append(join(tag("b", "The job failed. "), "Recorded reason: “", quoted(job.reason), "”"))

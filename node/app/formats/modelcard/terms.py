@@ -24,6 +24,7 @@ from node.app.formats.modelcard.markup import (
 )
 from node.base.documents import read_object
 from node.ledger.audit.job_record import DataUse, JobRecord
+from node.ledger.contracts.privacy import GROUP_IDS
 from node.ledger.contracts.training import Rule
 from node.ledger.contracts.training.types import Proposed
 from node.ml.accounting import cost_of, epsilon_of
@@ -47,6 +48,16 @@ def recipe_in(proposed: Proposed) -> dict[str, Any]:
         return read_object(proposed.terms.recipe)
     except ValueError:
         return {}
+
+
+def claims_unit(recipe: Mapping[str, Any]) -> bool:
+    """Whether the recipe has a privacy unit, even an invalid one."""
+    return as_object(recipe.get("privacy")).get("unit") is not None
+
+
+def counted(record: JobRecord) -> str:
+    """What the members' approvals count, in the singular."""
+    return "row" if not record.privacy_unit else "group" if record.privacy_unit == GROUP_IDS else "person"
 
 
 def model_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> Html:
@@ -93,7 +104,7 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ("Update limit", f"{limit / 1e9:g} per value and round" if limit else ""),
         ("Weight cap", "" if aggregation.is_robust else cap),
         ("Local training", _local_training(as_object(recipe.get("training")), loop)),
-        ("Validation", "Defined by the program" if is_own_split else validation(recipe.get("held_out"))),
+        ("Validation", "Defined by the program" if is_own_split else _validation(record, recipe.get("held_out"))),
         ("Other settings", settings({key: recipe[key] for key in recipe if key not in omitted})),
         ("Recipe digest", digest(hashlib.sha256(terms.recipe).digest())),
     ]
@@ -128,8 +139,10 @@ def protections_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
 
 
 def guarantee(record: JobRecord, recipe: Mapping[str, Any]) -> tuple[float, float] | None:
-    """The job's ε and δ; None if it is not private, or if its recipe contradicts the cost on the ledger."""
+    """The job's ε and δ; None if it is not private, or if its recipe contradicts the ledger's cost or unit."""
     privacy = recipe.get("privacy")
+    if record.privacy_unit is not None and (record.privacy_unit or None) != as_object(privacy).get("unit"):
+        return None
     match {"delta": USUAL_DELTA, **as_object(privacy)}:
         case {"epsilon": int() | float() as epsilon, "delta": float(delta), "rounds": int(rounds)}:
             is_valid = 0 < epsilon <= EPSILON_MAX and 0 < delta < 1 and rounds >= record.proposed.terms.rounds
@@ -164,18 +177,30 @@ def _privacy(record: JobRecord, recipe: Mapping[str, Any]) -> str:
     if cost is None or promised is None:
         return "No guarantee. The job's privacy terms contradict each other."
     epsilon, delta = promised
-    text = f"On. The job spent at most ε = {epsilon:g} at δ = {delta:g} for each row."
+    text = f"On. The job spent at most ε = {epsilon:g} at δ = {delta:g} for each {counted(record)}."
     if record.privacy_cost_factor > 1:
         text += " This exceeds the ε in the terms, because a data set was used more than once."
     if delta > USUAL_DELTA:
         text += f" At the usual δ = {USUAL_DELTA:g}, this is ε = {at_usual_delta(epsilon, delta)[0]:g}."
-    text += " The guarantee is weaker for a person with several rows, or a row that is in several data sets or files."
+    sentences = [text, _scope(record.privacy_unit)]
     has_program = as_object(recipe.get("model")).get("kind") == "program"
     if has_program:
-        text += " This holds only if the program is honest and treats examples independently."
+        sentences.append("This holds only if the program is honest and treats examples independently.")
     if has_program or recipe.get("start") is not None:
-        text += " ε excludes whatever the starting model reveals, including what earlier jobs spent on it."
-    return text
+        sentences.append("ε excludes whatever the starting model reveals, including what earlier jobs spent on it.")
+    return listed(sentences, " ")
+
+
+def _scope(unit: str | None) -> str:
+    if not unit:
+        return "The guarantee is weaker for a person with several rows, or a row that is in several data sets or files."
+    if unit == GROUP_IDS:
+        return "The program's group_ids defines the groups, and nothing proves that a group is a person."
+    return join(
+        "It covers all of a member's rows that have the same value in the column ",
+        _column(unit),
+        ". A person who appears at several members, or under several ids, is protected in each place separately.",
+    )
 
 
 def _charges(uses: tuple[DataUse, ...]) -> Iterator[tuple[str, ...]]:
@@ -229,6 +254,12 @@ def _local_training(training: Mapping[str, Any], loop: Loop) -> str:
         function = tag("code", "train")
         return join("Defined by the program if it has a ", function, " function. Otherwise: ", settings(training))
     return settings(training)
+
+
+def _validation(record: JobRecord, held_out: Any) -> str:
+    if record.privacy_unit and held_out:
+        return f"Each member holds out a fifth of its {counted(record)}s, with all their rows"
+    return validation(held_out)
 
 
 def validation(held_out: Any) -> str:

@@ -13,15 +13,16 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.formats.modelcard import ModelCardError, own_results_of, verify_card
-from node.app.formats.modelcard.file import Embedded
+from node.app.formats.modelcard.file import Embedded, _render
 from node.app.formats.modelcard.loops import Loop, loop_of
-from node.app.formats.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX
+from node.app.formats.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, pack
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.cli.main import lepton
 from node.learning.evaluation.reports import Difference, Estimate, ModelComparison, ModelReport, Schedule
 from node.learning.program.catalog import builtin_programs
 from node.ledger.audit.excerpt import prove_query
+from node.ledger.audit.job_record import read_job
 from node.ledger.contracts import sharing, training
 from node.ledger.errors import Unprovable
 from node.ml.accounting import cost_of, epsilon_of
@@ -334,7 +335,7 @@ def test_damaged_and_oversized_files_get_a_clear_error(story, card, verify):
     for content, problem in (
         (b"", "no intact proof"),
         (card[:-200], "no intact proof"),
-        (card.replace('data-format="1"', 'data-format="4"'), "format 4.*upgrade"),
+        (card.replace('data-format="1"', 'data-format="5"'), "format 5.*upgrade"),
         (with_proof(card, compressed[:-9]), "damaged"),
         (with_proof(card, compressed + b"more"), "damaged"),
         (with_proof(card, zlib.compress(b"\xff" * 99)), "damaged"),
@@ -386,6 +387,67 @@ def test_cards_of_format_1_verify_forever(name):
     genesis = decode(Genesis, bytes.fromhex((CARDS / f"{name}.genesis.hex").read_text()))
 
     assert verify_card(CARDS / f"{name}.html", genesis, verify=verify_hash).chain
+
+
+def job_with_unit(unit, declared):
+    recipe = RECIPE | {"privacy": {"epsilon": 3, "delta": 1e-5, "rounds": 1, "unit": unit}}
+    return finished(
+        recipe, aggregation=training.Aggregation(max_update_billionths=10**9), cost=cost_of(3), unit=declared
+    )
+
+
+@pytest.mark.parametrize(
+    ("unit", "noun", "scope"),
+    [
+        ("patient_id", "person", "same value in the column patient_id. A person who appears at several members"),
+        ("<script>x</script>", "person", "the column <script>x</script>."),
+        ("group_ids", "group", "nothing proves that a group is a person"),
+    ],
+)
+def test_a_card_names_the_unit_and_what_is_counted(verify, unit, noun, scope):
+    story = job_with_unit(unit, unit)
+
+    card = story.card()
+
+    page, verified = Page(card), verify(card, story.genesis)
+    assert (verified.privacy_unit, verified.warnings) == (unit, ())
+    for text in (scope, f"δ = 1e-05 for each {noun}.", f"6,400 {noun}s of the contributors", f"fifth of its {noun}s"):
+        assert text in page.text
+    assert not re.search("row count|Rows|each row", page.text)
+    assert "script" not in page.names
+
+
+@pytest.mark.parametrize("declared", [None, "visit_id"])
+def test_a_unit_that_the_ledger_did_not_charge_is_no_guarantee(verify, declared):
+    story = job_with_unit("patient_id", declared)
+
+    card = story.card()
+
+    assert "No guarantee." in Page(card).text
+    assert "ε = 3" not in Page(card).text
+    assert verify(card, story.genesis).privacy_unit is None
+
+
+def test_an_earlier_format_cannot_pass_persons_for_rows_without_a_warning(verify):
+    story = job_with_unit("patient_id", "patient_id")
+    embedded = Embedded(story.id, prove_query(story.society.state, story, lambda at: read_job(at, story.id)), b"")
+    _, card = _render(story.genesis, embedded, pack(encode(embedded)), 1, verify_hash)
+
+    (warning,) = verify(card, story.genesis).warnings
+
+    assert "has a privacy unit" in warning
+
+
+def test_a_row_level_job_has_no_card_of_format_4(story, card, verify):
+    with pytest.raises(ModelCardError, match="format 4 cannot describe"):
+        verify(card.replace('data-format="1"', 'data-format="4"'), story.genesis)
+
+
+def test_cards_of_format_4_verify_forever():
+    """After a release, never regenerate this card."""
+    genesis = decode(Genesis, bytes.fromhex((CARDS / "persons.genesis.hex").read_text()))
+
+    assert verify_card(CARDS / "persons.html", genesis, verify=verify_hash).privacy_unit == "patient_id"
 
 
 @pytest.mark.parametrize(("release", "job"), [("ca06ee8", "b4e46c483d8e8dc2"), ("88e1904", "ec4317f39550457b")])

@@ -16,8 +16,9 @@ ROBUST = Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=2, bits=8, momentum_m
 PRIVATE = {"privacy": {"epsilon": 4.0, "rounds": 10}, "columns": [{}], "held_out": True}
 
 
-def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, rounds=10):
-    view = SimpleNamespace(terms=SimpleNamespace(recipe=json.dumps(recipe).encode(), rounds=rounds), privacy_cost=cost)
+def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, rounds=10, unit=None):
+    terms = SimpleNamespace(recipe=json.dumps(recipe).encode(), rounds=rounds)
+    view = SimpleNamespace(terms=terms, privacy_cost=cost, privacy_unit=unit)
     job = {
         "state": "proposed",
         "start_with": None,
@@ -25,6 +26,7 @@ def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, ro
         "minimum": minimum,
         "aggregation": aggregation_as_json(aggregation),
         "privacy_cost": cost,
+        "privacy_unit": unit,
         "privacy": privacy_as_json(view),
         "recipe": recipe,
     }
@@ -34,6 +36,25 @@ def summary(aggregation=PLAIN, *, count=4, minimum=3, recipe=None, cost=None, ro
 @pytest.mark.parametrize("aggregation", [PLAIN, SECURE, ROBUST, Aggregation(max_update_billionths=10**15 - 1)])
 def test_aggregation_terms_survive_json(aggregation):
     assert aggregation_from_json(json.loads(json.dumps(aggregation_as_json(aggregation)))) == aggregation
+
+
+@pytest.mark.parametrize(
+    ("unit", "guarantee", "count"),
+    [
+        ("patient_id", "each person, as the column patient_id identifies them", "number of persons"),
+        ("{epsilon.__class__}", "the column {epsilon.__class__} identifies", "number of persons"),
+        ("group_ids", "nothing else checks that a group is a person", "number of groups"),
+    ],
+)
+def test_a_job_with_a_unit_names_it(unit, guarantee, count):
+    recipe = PRIVATE | {"privacy": PRIVATE["privacy"] | {"unit": unit}}
+
+    lines = summary(recipe=recipe, cost=cost_of(4), unit=unit)
+
+    assert guarantee in lines["privacy"]
+    assert count in lines["learned"]
+    assert "size in bytes" in lines["learned"]
+    assert "row count" not in lines["learned"]
 
 
 def test_a_plain_job_says_what_it_exposes():

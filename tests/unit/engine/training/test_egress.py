@@ -162,6 +162,7 @@ async def test_only_a_member_that_clips_its_update_logs_it(tmp_path):
     [
         (EgressPolicy(k_min=5, values_max=100, contributors_min=3, require_secure=True), 3, []),
         (EgressPolicy(norm_max=0.1, allow_open_columns=False), 1, []),
+        (EgressPolicy(unit="patient_id"), 3, ["unit"]),
         (EgressPolicy(k_min=6, values_max=99, epsilon_max=8), 3, ["k_min", "values_max", "epsilon_max"]),
         (EgressPolicy(contributors_min=3, require_secure=True), 2, ["require_secure", "contributors_min"]),
     ],

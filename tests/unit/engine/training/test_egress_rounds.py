@@ -32,7 +32,13 @@ def requests_in(world, number, aggregation):
 
 
 @pytest.mark.parametrize(
-    "policy", [EgressPolicy(require_secure=True), EgressPolicy(epsilon_max=4), EgressPolicy(contributors_min=3)]
+    "policy",
+    [
+        EgressPolicy(require_secure=True),
+        EgressPolicy(epsilon_max=4),
+        EgressPolicy(contributors_min=3),
+        EgressPolicy(unit="id"),
+    ],
 )
 async def test_not_even_statistics_are_committed(tmp_path, policy):
     world = TrainingWorld(tmp_path, 4, rounds=1, minimum=2)
@@ -51,7 +57,8 @@ async def test_not_even_statistics_are_committed(tmp_path, policy):
     [(0, Phase.PREPARING, None), (1, Phase.REDUCING, None), (1, Phase.REDUCING, SECURE)],
     ids=["statistics", "update", "masked update and shares"],
 )
-async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, number, phase, aggregation):
+@pytest.mark.parametrize("policy", [EgressPolicy(contributors_min=4), EgressPolicy(unit="id")], ids=["minimum", "unit"])
+async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, number, phase, aggregation, policy):
     async with TrainingWorld(tmp_path, 4, rounds=2, minimum=3, aggregation=aggregation) as world:
         member = world.members[STRICT]
         killed = world.kill_at(STRICT, number, phase)
@@ -61,7 +68,7 @@ async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, num
         assert STRICT in world.record(number).candidates
         sent = world.sent[STRICT]
 
-        member.egress = EgressPolicy(contributors_min=4)
+        member.egress = policy
         member.start()
         for peer, request in requests_in(world, number, aggregation):
             with pytest.raises(BulkRefused, match=NOT_SERVED):

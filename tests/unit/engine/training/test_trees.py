@@ -260,6 +260,7 @@ async def test_a_member_leaves_and_serves_nothing_after_its_egress_policy_is_tig
         ({"k_min": 5, "allow_trees": True}, None),
         ({"norm_max": 100.0, "allow_trees": True}, "norm_max"),
         ({"epsilon_max": 100.0, "allow_trees": True}, "epsilon_max"),
+        ({"unit": "patient_id", "allow_trees": True}, "unit"),
         ({"require_secure": True}, "require_secure"),
         ({"contributors_min": 3}, "contributors_min"),
         ({"values_max": 10}, "values_max"),
