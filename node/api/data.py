@@ -485,7 +485,7 @@ def _delete_orphans(vault: Vault) -> list[OrphanCleanup]:
         return []
 
 
-def _require_known_kind(source: Source, protocol: int) -> None:
+def _require_known_kind(source: Content, protocol: int) -> None:
     if not sharing.is_known_kind(source.kind, protocol):
         convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
         raise InvalidArgument(
