@@ -28,6 +28,7 @@ from node.edge.vault import (
     Damage,
     DuplicateVersion,
     OrphanCleanup,
+    Source,
     Vault,
     Version,
     VersionDamaged,
@@ -231,7 +232,7 @@ class Data:
         new = await self._describe(name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
-        _require_known_kind(source, (await session.client.status())["protocol"])
+        _require_known_kind(source, (await self._session.client.status())["protocol"])
         require_none(description_problems(label, purpose, published_columns(source.columns)))
         for note in source.notes:
             self._session.say(note)
@@ -485,7 +486,7 @@ def _delete_orphans(vault: Vault) -> list[OrphanCleanup]:
         return []
 
 
-def _require_known_kind(source: Content, protocol: int) -> None:
+def _require_known_kind(source: Source, protocol: int) -> None:
     if not sharing.is_known_kind(source.kind, protocol):
         convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
         raise InvalidArgument(

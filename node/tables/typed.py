@@ -107,6 +107,14 @@ def typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
     return _from_typed(schema_type, cells)
 
 
+def _nearest_floats(numbers: Any) -> Any:
+    """Cast numbers of any type to the nearest float64."""
+    if pa.types.is_decimal(numbers.type):
+        # Arrow's own cast is often off by one bit, so that a decimal 0.3 would not equal the 0.3 of a condition.
+        return numbers.cast(pa.string()).cast(pa.float64())
+    return numbers.cast(pa.float64(), safe=False)
+
+
 def as_text(cells: Any) -> Any:
     """Cast the output of `plain` to text, for categories and mappings. Values without a text form become null."""
     if pa.types.is_string(cells.type):
@@ -227,7 +235,7 @@ def _from_typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
     if schema_type == "text" and (numeric or pa.types.is_boolean(type_) or pa.types.is_temporal(type_)):
         return as_text(cells), _all_false(cells)
     if schema_type == "number" and numeric:
-        return _finite(cells.cast(pa.float64(), safe=False))
+        return _finite(_nearest_floats(cells))
     if schema_type in ("integer", "boolean") and (numeric or pa.types.is_boolean(type_)):
         return _cast_integral(schema_type, cells)
     if schema_type == "time" and (pa.types.is_timestamp(type_) or pa.types.is_date(type_)):

@@ -10,6 +10,8 @@ from typing import Any, Literal
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.edge.databases.errors import DatabaseError
+
 Kind = Literal["boolean", "integer", "decimal", "float", "date", "timestamp", "zoned timestamp", "text"]
 
 DECIMAL128_DIGITS = 38
@@ -52,14 +54,14 @@ class ResultColumn:
         return decimals
 
     def count_digits(self, decimals: Any) -> None:
-        """Make room for these numbers, which are text without exponents."""
+        """Make room for these numbers, which are text without exponents. Raises `DatabaseError`."""
+        if pc.any(pc.ends_with(decimals, "Infinity")).as_py():
+            raise DatabaseError(f"column {self.name} has an infinite decimal: cast it to a float in the query")
         lengths, points = pc.binary_length(decimals), pc.find_substring(decimals, ".")
         ends = pc.if_else(pc.less(points, 0), lengths, points)
         whole = pc.subtract(ends, pc.starts_with(decimals, "-").cast(pa.int32()))
         self.whole_digits = max(self.whole_digits, pc.max(whole).as_py() or 0)
         self.scale = max(self.scale, (pc.max(pc.subtract(lengths, ends)).as_py() or 0) - 1)
-        if pc.any(pc.ends_with(decimals, "Infinity")).as_py():
-            self.kinds.add("text")
 
     @property
     def type(self) -> Any:

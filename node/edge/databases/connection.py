@@ -104,7 +104,7 @@ def sqlite_file(url: str, folder: Path) -> Path | None:
 
 def _engine(database: Database) -> "Engine":
     is_postgresql = database.url.startswith("postgres")
-    install = f"pip install 'lepton[{'postgresql' if is_postgresql else 'sql'}]'"
+    install = f"pip install '.[{'postgresql' if is_postgresql else 'sql'}]'"
     try:
         from sqlalchemy import NullPool, create_engine, exc
     except ImportError:
@@ -119,7 +119,7 @@ def _engine(database: Database) -> "Engine":
         options = {**_POSTGRESQL_DEFAULTS, **url.query, "client_encoding": "utf8"}
         return create_engine(url.set(drivername="postgresql+psycopg", query=options), poolclass=NullPool)
     except ImportError as error:
-        advice = install if is_postgresql else "pip install DRIVER, in Lepton's environment"
+        advice = install if is_postgresql else "see the table in docs/databases.md"
         reason = driver_message(error)
         raise DatabaseError(f"source {database.name} needs a driver ({reason}); to install it: {advice}") from None
     except exc.NoSuchModuleError:

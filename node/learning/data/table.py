@@ -316,7 +316,7 @@ def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
     """Combine chunks, decode dictionaries, and convert NaN and empty strings to null and decimals to floats."""
     cells = plain(column.combine_chunks())
     if pa.types.is_decimal(cells.type) and cells.type.scale:
-        return cells.cast(pa.float64())
+        return typed("number", cells)[0]
     return pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells) if _is_text(cells) else cells
 
 

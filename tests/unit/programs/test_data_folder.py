@@ -44,6 +44,17 @@ def test_a_link_cannot_lead_to_private_files(scans, tmp_path, target):
         scan(scans, private_paths(Folder(tmp_path / "own"), settings))
 
 
+@pytest.mark.parametrize("target", ["db.password", "clinic.db"])
+def test_a_link_cannot_lead_to_a_database_or_its_password(scans, tmp_path, target):
+    sources = {"clinic": {"url": "sqlite:///../clinic.db", "password_file": "../db.password"}}
+    settings = Settings(org="own", listen="127.0.0.1:1", sources=sources)
+    (tmp_path / target).write_text("private")
+    (tmp_path / "archive" / "exam" / "link").symlink_to(tmp_path / target)
+
+    with pytest.raises(DataFolderError, match="keys or other private files"):
+        scan(scans, private_paths(Folder(tmp_path / "own"), settings))
+
+
 @pytest.mark.parametrize("target", ["own/keys/node.key", "own/held-out.key", "passphrase"])
 def test_a_hard_link_can_lead_to_data_but_not_to_private_files(scans, tmp_path, target):
     settings = Settings(org="own", listen="127.0.0.1:1", passphrase_file="../passphrase")

@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pyarrow as pa
 import pytest
+
+from node.tables import typed
 
 WITHOUT_ZONES = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount -t tmpfs none /usr/share/zoneinfo && "$@"']
 DAYS = """
@@ -23,3 +26,12 @@ def test_days_are_read_without_a_time_zone_database() -> None:
     done = subprocess.run([*WITHOUT_ZONES, "-", sys.executable, "-c", DAYS], capture_output=True, text=True, check=True)
 
     assert done.stdout == "2024-02-29 [False, True]\n"
+
+
+@pytest.mark.parametrize("type_", [pa.decimal128(5, 1), pa.decimal128(38, 16), pa.decimal256(76, 20)])
+def test_decimals_become_the_same_floats_as_their_text(type_) -> None:
+    texts = [f"{tenths / 10:.1f}" for tenths in range(-1_000, 1_000)]
+
+    numbers, _ = typed("number", pa.array(texts).cast(type_))
+
+    assert numbers.to_pylist() == [float(text) for text in texts]

@@ -115,20 +115,19 @@ def test_single_column_keeps_null_and_empty_rows(database, values):
 
 
 def test_numbers_that_no_decimal_holds_are_reported(database):
-    query = """SELECT a::numeric(4, 1), b::numeric, c::numeric, d::float8, e::numeric(50, 2)
-        FROM (VALUES ('NaN', '1e80', 'Infinity', 'NaN', '1e45'), ('1.5', '2', '3', '4', '5')) t (a, b, c, d, e)"""
+    query = """SELECT a::numeric(4, 1), b::numeric, d::float8, e::numeric(50, 2)
+        FROM (VALUES ('NaN', '1e80', 'NaN', '1e45'), ('1.5', '2', '4', '5')) t (a, b, d, e)"""
 
     table, snapshot = snapshot_of(database, query)
 
     assert table.drop_columns("d").to_pydict() == {
         "a": [None, Decimal("1.5")],
         "b": [str(10**80), "2"],
-        "c": ["Infinity", "3"],
         "e": [10**45, 5],
     }
     assert math.isnan(table["d"][0].as_py())
     assert table.schema.field("a").type == pa.decimal128(4, 1)
-    assert [note.split(" is ")[0] for note in snapshot.notes] == ["NaN in column a", "column b", "column c"]
+    assert [note.split(" is ")[0] for note in snapshot.notes] == ["NaN in column a", "column b"]
 
 
 @pytest.mark.parametrize("type_", ["date", "timestamp", "timestamptz"])
@@ -186,6 +185,7 @@ def test_server_rejects_writes_without_the_clients_checks(postgres, database, qu
         ("SELECT 'secret' AS a, 1 / (n - 9000) AS b FROM generate_series(1, 9999) n", "division by zero"),
         ("SELECT 'secret' AS a, 1 + 1", "column 2 of the result has no name"),
         ("SELECT 'secret' AS a, 1 AS a", "several columns named 'a'"),
+        ("SELECT 'secret' AS a, 'Infinity'::numeric AS b", "column b has an infinite decimal"),
         ("SELECT FROM generate_series(1, 3)", "no columns"),
     ],
 )

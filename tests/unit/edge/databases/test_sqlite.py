@@ -145,7 +145,7 @@ def test_bad_url_is_explained_and_creates_nothing(tmp_path, monkeypatch, url, me
 def test_missing_extra_is_named(tmp_path, monkeypatch, module, url, extra):
     monkeypatch.setitem(sys.modules, module, None)
 
-    with pytest.raises(DatabaseError, match=rf"pip install 'lepton\[{extra}\]'"):
+    with pytest.raises(DatabaseError, match=rf"pip install '\.\[{extra}\]'"):
         table_of(Database("clinic", url, None, tmp_path), "SELECT 1 AS a")
 
 
