@@ -1,5 +1,8 @@
 """What leaves a real member in a private job, measured as an observer of the ledger and the models would."""
 
+import json
+import re
+
 import numpy as np
 import pytest
 
@@ -7,10 +10,11 @@ from node.app.formats.jobfile import read_proposal
 from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
+from node.ledger.contracts.training.weights import weights_of
 from node.ledger.protocol import LATEST
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
-from tests.members.test_privacy_budgets import M1, job_of
+from tests.members.test_privacy_budgets import M1, M2, job_of
 from tests.tools.sharing import PURPOSE, add_rows, client
 
 ROWS, UNUSED, ROUNDS, EPOCHS, RATE, NORM, EPSILON = 500, 1000, 2, 2, 0.1, 0.5, 8
@@ -61,3 +65,31 @@ async def test_committed_updates_are_clipped_and_carry_the_noise_that_was_paid_f
     assert (job.state, job.privacy_cost, job.approvals[0].rows) == (JobState.DONE, cost_of(EPSILON), ROWS)
     assert any(version["here"] for version in versions), "the member evaluates the models"
     assert not any(version["members"] for version in versions), "but publishes no metrics"
+
+
+async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(tmp_path):
+    columns = [{"kind": "numeric", "name": "age", "range": [18, 110]}]
+    recipe = JOB["recipe"] | {"columns": columns, "weight": None}
+    job_file = JOB | {"privacy": JOB["privacy"] | {"unit": "patient_id"}, "recipe": recipe}
+    proposal = read_proposal(tmp_path, job=job_file, count=2, protocol=LATEST)
+    persons, rows = {M1: 120, M2: 200}, {M1: 1777, M2: 613}
+    async with Cluster(2, network="memory") as cluster:
+        proposed = await cluster[M1].submit("training", *proposal.call(LATEST))
+        await cluster.until_height(proposed.height)
+        id_ = proposed.receipt.transaction.hex()
+        for org in persons:
+            lines = [f"p{row % persons[org]},{20 + row % 70},{int(row % 70 > 30)}\n" for row in range(rows[org])]
+            await add_rows(cluster, f"{org}/visits", "patient_id,age,ill\n" + "".join(lines), tmp_path)
+            async with client(cluster[org]) as member:
+                await member.jobs.approve(id_, data_set="visits")
+        await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
+        job = job_of(cluster, id_)
+        async with client(cluster[M1]) as member:
+            report = await member.models.evaluate(id_)
+            shown = json.dumps([await member.jobs.show(id_), await member.models.list(id_)], default=str)
+
+    assert job.state is JobState.DONE
+    assert {approval.org: approval.rows for approval in job.approvals} == persons
+    assert job.weights == weights_of(list(persons.values()), job.terms.weight_cap_permille)
+    assert not re.search(r"(?<![\w.])(1,?777|613)(?![\w.])", f"{job} {shown}")
+    assert 0 < report.rows < rows[M1] / 2

@@ -16,6 +16,7 @@ from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.shares import SecureRound, derive_seeds, revealed_seeds
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import statistics_of, training_data
+from node.learning.data.persons import person_indices, published_count, with_persons
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine
@@ -41,12 +42,13 @@ class Federation:
         self._terms, self._aggregation = proposal.terms, proposal.aggregation
         self._orgs = tuple(share.org for share in shares)
         recipe, start = with_start_file(JobSpec.parse(self._terms.recipe).recipe)
-        rows = [read_rows(recipe, share.train, labelled=True) for share in shares]
+        rows = [with_persons(recipe, read_rows(recipe, share.train, labelled=True), share.train) for share in shares]
         self._test_rows = read_all_rows(recipe, [share.held_out for share in shares])
         blobs = {org: statistics_of(recipe, own) for org, own in zip(self._orgs, rows, strict=True)}
         self._preprocessing, self._initial = prepare_from(recipe, combine(recipe, blobs), start)
         self._data = [training_data(self._preprocessing, own) for own in rows]
-        self._weights = weights_of([own.count for own in rows], self._terms.weight_cap_permille)
+        self._persons = [person_indices(own) for own in rows]
+        self._weights = weights_of([published_count(own) for own in rows], self._terms.weight_cap_permille)
         size = self._preprocessing.length, len(shares), LEAF_VALUES_MAX
         self.layout = Layout(self._preprocessing.length, leaf_width(*size), leaf_values(*size), self._aggregation)
 
@@ -73,6 +75,7 @@ class Federation:
             features,
             1 - labels if flips_labels else labels,
             weights,
+            persons=self._persons[index],
             training_round=number,
             stream=self._orgs[index],
             progress=lambda _line: None,

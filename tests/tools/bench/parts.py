@@ -21,6 +21,7 @@ from tests.tools.bench.metrics import Metric
 from tests.tools.bench.namespaces import why_unavailable
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
+from tests.tools.bench.privacy_units import UNIT_METRICS, measure_units
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
@@ -170,6 +171,7 @@ PARTS: Mapping[str, Benchmark] = {
     **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
     # The only table whose model is large enough for 8-bit leaves.
     "privacy-flights": _privacy("flights", ENCODING_METRICS),
+    "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), 900, on_request=True),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),

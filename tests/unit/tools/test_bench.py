@@ -119,6 +119,7 @@ def test_the_parts_give_the_figures_that_were_promised():
             f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[2 * (name == "flights") :])
             for name in ("heart", "credit", "drives", "flights")
         },
+        "privacy-visits": tuple(f"{unit}_auc_{count}_persons" for count in (100, 1000) for unit in ("row", "person")),
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
