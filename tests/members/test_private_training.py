@@ -79,14 +79,14 @@ async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(
         id_ = proposed.receipt.transaction.hex()
         for org in persons:
             lines = [f"p{row % persons[org]},{20 + row % 70},{int(row % 70 > 30)}\n" for row in range(rows[org])]
-            await add_rows(cluster, f"{org}/visits", "patient_id,age,ill\n" + "".join(lines), tmp_path)
+            (file := cluster[org].folder.root / "visits.csv").write_text("patient_id,age,ill\n" + "".join(lines))
             async with client(cluster[org]) as member:
-                await member.jobs.approve(id_, data_set="visits")
+                await member.jobs.approve(id_, file)
         await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
         job = job_of(cluster, id_)
         async with client(cluster[M1]) as member:
             report = await member.models.evaluate(id_)
-            shown = json.dumps([await member.jobs.show(id_), await member.models.list(id_)], default=str)
+            shown = json.dumps([await member.jobs.get(id_), await member.models.list(id_)], default=str)
 
     assert job.state is JobState.DONE
     assert {approval.org: approval.rows for approval in job.approvals} == persons
