@@ -129,6 +129,28 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
         assert re.search(r"quota .*\b7\b.*was: .*500", (await net.run("m2", "study show")).output)
 
 
+async def test_approvals_stop_on_a_missing_code_until_it_is_declared_or_confirmed():
+    rows = trial_rows(1)
+    coded = [(999, *row[1:]) if at % 10 == 1 else row for at, row in enumerate(rows)]
+    async with pair() as net:
+        study = await net.propose(rows)
+        write_trial(net.cluster["m2"].folder.root / "coded.csv", coded)
+        stopped = await net.run("m2", f"study approve {study[:8]} --data coded.csv --yes")
+        assert re.search("column age has 999 in 20 rows.*--missing age=999.*--real age=999", str(stopped.exception))
+        assert (await net.owner.studies.get(study))["awaited"] == ["m2"]
+
+        assert (await net.run("m2", f"study approve {study[:8]} --data coded.csv --real age=999 --yes")).exit_code == 0
+        assert (await net.analyst.stats.histogram("age")).json["rows"] == 200
+
+        # An amendment reuses the confirmation, unless the owner chooses its data again.
+        amendment = await net.synced(await net.analyst.studies.amend())
+        assert not (await net.owner.studies.review(amendment))["problems"]
+        with pytest.raises(DaemonRefused, match="--missing age=999"):
+            await net.owner.studies.approve(amendment, "coded.csv")
+        await net.synced(await net.owner.studies.approve(amendment, missing=["age=999"]))
+        assert (await net.analyst.stats.histogram("age")).json["rows"] == 180
+
+
 async def test_an_unlisted_query_waits_for_a_person_and_the_quota_ends_the_study():
     def restrict(text):
         return re.sub(r"queries = .*", "queries = []", text).replace("quota = 500", "quota = 3")

@@ -15,6 +15,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
+from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 pytestmark = pytest.mark.slow
@@ -28,10 +29,14 @@ RECIPE = {
     "seed": 0,
 }
 ROWS = 400
+HINTS = ("missing=age=999", "missing=ill=9")
 
 
-async def train(net, recipe=RECIPE, rounds=1):
-    """Train on `job.csv`, which is not the study's table. Returns the job as its proposer shows it."""
+async def train(net, recipe=RECIPE, rounds=1, coded=None):
+    """Train on `job.csv`, which is not the study's table. Returns the job as its proposer shows it.
+
+    The member `coded` has missing codes in its file, and declares them.
+    """
     cluster = net.cluster
     terms = JobTerms("Illness", "tests", net.owners, rounds, 3, json.dumps(recipe).encode())
     proposed = await cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
@@ -40,8 +45,10 @@ async def train(net, recipe=RECIPE, rounds=1):
     for org in net.owners:
         random = np.random.default_rng(int(org[1:]))
         lines = [f"{age},{int(age + random.normal(0, 15) > 50)}" for age in random.uniform(20, 80, ROWS)]
+        if org == coded:
+            lines += ["999,0", "999,1", "55,9"] * 20
         (cluster[org].folder.root / "job.csv").write_text("\n".join(["age,ill", *lines]))
-        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", ())).accepted
+        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", (), HINTS * (org == coded))).accepted
 
     def shown(org):
         return cluster[org].up.backend.jobs(job)[0]
@@ -51,15 +58,18 @@ async def train(net, recipe=RECIPE, rounds=1):
     return shown("m1")
 
 
-def pooled_held_out(net, job):
+def pooled_held_out(net, job, coded=None):
     recipe, model = JobSpec.from_json(job["recipe"]).recipe, Path(job["model_path"]).read_bytes()
     pairs = []
     for org in net.owners:
         folder = net.cluster[org].folder
         data = folder.root / "job.csv"
-        rows = read_rows(recipe, data, labelled=True)
+        read_as = HINTS * (org == coded)
+        rows = read_rows(recipe, data, labelled=True, read_as=read_as)
         is_held_out = held_out_mask(recipe, rows, data, folder.split_key.read_bytes())
-        pairs.append(np.array([rows.labels, predict(model, data)])[:, is_held_out])
+        pairs.append(
+            np.array([rows.labels, rows.select_kept(np.array(predict(model, data, read_as=read_as)))])[:, is_held_out]
+        )
     return np.hstack(pairs)
 
 
@@ -82,6 +92,35 @@ async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
         await net.start(kinds=("validate",), owners=("m1", "m3"))
         subset = await net.ended(await net.ask(query))
         assert "the members that trained it: m1, m2, m3" in subset["reason"]
+
+
+async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
+    async with study_cluster() as net:
+        job = await train(net, coded="m2")
+        query, (labels, scores) = validation_query(job), pooled_held_out(net, job, coded="m2")
+        await net.start(kinds=("validate",))
+
+        result = (await net.run(query))["result"]
+
+        assert result["rows"] == len(labels)
+        assert result["brier"] == pytest.approx(brier_score_loss(labels, scores), rel=1e-6)
+
+        root, notes = net.cluster["m2"].folder.root, []
+        (root / "empty.csv").write_text("id,age\n1,\n")
+        async with client(net.cluster["m2"], say=notes.append) as member:
+            answers = (await member.models.predict(job["id"], root / "job.csv")).answers
+            assert "using --missing age=999, as in your approval" in notes[0]
+            (unknown,) = (await member.models.predict(job["id"], root / "empty.csv")).answers
+            as_real = (await member.models.predict(job["id"], root / "job.csv", real=["age=999"])).answers
+            everything = await member.models.evaluate(job["id"], root / "job.csv")
+            comparison = await member.models.finetune(job["id"], rounds=1)
+
+        assert len(answers) == ROWS + 60
+        assert answers[ROWS] == pytest.approx(unknown)
+        assert as_real[ROWS] != pytest.approx(unknown)
+        assert everything.rows == ROWS + 40
+        assert comparison.training_rows == job["rows"]["m2"]
+        assert "excluded 20 of 460 rows, in which the label ill is missing" in comparison.notes
 
 
 async def test_trees_are_validated_like_other_models():

@@ -51,7 +51,12 @@ async def test_a_study_is_approved_queried_downloaded_and_verified(tmp_path):
         status, _, refusal = await owner.open("/do/studies.approve", {"study": study, "data": "node.toml"})
         assert (status, "Choose a file or folder that is in data/" in refusal) == (422, True)
 
+        with (m1.folder.root / "data" / "rows.csv").open("a") as file:
+            file.write("999,,F,0\n" * 3)
         fields = {"study": study, "data": "data/rows.csv", "drop_incomplete[]": "score"}
+        status, _, refusal = await owner.open("/do/studies.approve", fields)
+        assert (status, "column age has 999 in 3 rows" in refusal, 'name="real[lines]"' in page) == (422, True, True)
+        fields["real[lines]"] = "age=999\r\n"
         assert "not differential privacy" in await confirmed(owner, "studies.approve", fields)
         await net.cluster.until_height(m1.height)
         query = await net.ask(Histogram(column="age"))

@@ -134,3 +134,16 @@ def test_the_commands_start_without_numpy_and_run_without_torch():
     done = subprocess.run([sys.executable, "-P", "-c", program], capture_output=True, text=True, check=False)
 
     assert done.returncode == 0, done.stderr
+
+
+def test_a_local_query_warns_about_a_code_in_its_own_columns(folder):
+    write_trial(folder / "rows.csv", [(999, *row[1:]) if at % 10 == 1 else row for at, row in enumerate(ROWS)])
+
+    def warns(*words):
+        return any("column age has 999 in 20 rows" in line for line in stats("table1", *words)["warnings"])
+
+    assert warns("age")
+    assert not any([warns("days"), warns("age", "--missing", "age=999"), warns("age", "--real", "age=999")])
+    assert "where the value is a number" in str(
+        run("stats", "count", "--data", "rows.csv", "--real", "age=x").exception
+    )

@@ -1,14 +1,16 @@
 """Reading a site's table against a plan."""
 
 import io
+import shlex
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from node.analytics.data.choices import Choices, by_column
+from node.analytics.data.choices import Choices, by_column, parse_choices
 from node.analytics.data.reading import read_rows
+from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError
 from tests.tools.site_tables import NUMERIC, levels, plan_of, source_of, table
 
@@ -105,10 +107,21 @@ def test_owner_can_omit_columns_and_drop_rows():
     ],
 )
 def test_suspected_missing_code_is_reported_but_kept(cells, code):
-    rows = read_rows(table({"x": cells}), plan_of({"x": NUMERIC}))
+    rows = read_rows(table({"glucose": cells}), plan_of({"glucose": NUMERIC}))
 
-    assert rows.frame.numbers["x"].tolist() == cells
+    assert rows.frame.numbers["glucose"].tolist() == cells
     assert code in [str(one.value) for one in rows.suspected] if code else not rows.suspected
+
+
+def test_a_suspected_code_stops_an_approval_but_not_the_queries_of_an_approved_study():
+    source, plan = table({"a=b": [*range(60, 100), 999]}), plan_of({"a=b": NUMERIC})
+
+    site = open_site(source, plan)
+
+    assert site.frame.numbers["a=b"].max() == 999
+    *_, flag, value = shlex.split(site.problems[0])
+    assert flag == "--real"
+    assert not open_site(source, plan, parse_choices(real=[value])).problems
 
 
 def test_parquet_types_are_read():
