@@ -1,6 +1,8 @@
 """By which right a member trains on another's data set, where the operator names none."""
 
 import json
+import os
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -24,6 +26,7 @@ from node.ledger.system import HEAD_KEY, Head
 from node.ml.ports import Statistics
 from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
+from tests.tools.coded_rows import LOGISTIC
 from tests.unit.ledger.contracts.test_training_early_start import proposed
 
 ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
@@ -282,3 +285,43 @@ async def test_the_selection_records_that_a_program_reads_the_data_set(tmp_path)
     await approvals.with_data_set(job, "ada/rows", b"")
 
     assert read_selection(tmp_path / "approvals", JOB).is_opaque
+
+
+class Reviewer(Desk):
+    async def review(self, job, recipe, path, read_as):
+        return Statistics(b"", 7 - len(read_as))
+
+
+async def test_repeated_approvals_keep_their_own_hints(tmp_path):
+    desk, job, folder = Reviewer(), plain_job(), Folder(tmp_path)
+    job.terms.recipe = json.dumps(LOGISTIC).encode()
+    for name in ("a.csv", "b.csv"):
+        (tmp_path / name).write_text(name)
+    rows = ApprovedRows("bob", folder, desk.bench.state, None, None)
+    approvals = Approvals("bob", folder, desk.bench.state, desk, rows, lambda: desk, SimpleNamespace(bytes=os.urandom))
+
+    first = await approvals.with_file(job, "a.csv", read_as=["missing=weight=999"])
+    repeated = await approvals.with_file(job, "a.csv")
+    changed = await approvals.with_file(job, "a.csv", read_as=["real=weight=999", "day-first"])
+    other = await approvals.with_file(job, "b.csv")
+
+    assert repeated.approve == first.approve
+    assert [read_selection(folder.approvals, JOB, one.approve.data).read_as for one in (first, changed, other)] == [
+        ("missing=weight=999",),
+        ("real=weight=999", "day-first"),
+        (),
+    ]
+    assert any("had --real weight=999 --read-as day-first, which this one doesn't use" in note for note in other.notes)
+
+
+async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_has_none(tmp_path):
+    folder = Folder(tmp_path)
+    folder.approvals.mkdir()
+    record = {"data": "bob/rows", "number": 1, "root": ROOT.hex()}
+    (folder.approvals / f"{JOB.hex()}.json").write_text(json.dumps(record))
+    older = read_selection(folder.approvals, JOB, ROOT)
+
+    await ApprovedRows("bob", folder, None, None, None).keep(JOB, replace(older, read_as=("day-first",)))
+
+    assert older.read_as == ()
+    assert read_selection(folder.approvals, JOB, ROOT).read_as == ("day-first",)

@@ -205,3 +205,12 @@ def test_nothing_is_predicted_from_thousands_read_as_decimals_unless_the_column_
 
     assert len(predict(file, right)) == 20
     assert len(predict(file, wrong, accepted=["income"])) == 20
+
+
+@pytest.mark.parametrize("others", ["b", "bcd"])
+def test_a_code_that_inflates_a_members_spread_does_not_hide_its_shift(others):
+    weights = np.random.default_rng(0).normal(80, 14, 600).round().tolist()
+
+    (note,) = told(recipe(), a=[999] * 72 + weights[72:], **dict.fromkeys(others, weights))
+
+    assert "about 190 at a, about 80 at the others" in note

@@ -153,3 +153,17 @@ def test_a_rare_class_is_reported_but_not_excluded(tmp_path):
     assert [note for note in summary["notes"] if note.startswith("column y")] == [
         "column y: label 1 has fewer than 5 training rows, which the histograms could reveal"
     ]
+
+
+def test_missing_codes_are_counted_in_held_out_rows_too_and_can_be_declared(tmp_path):
+    path, recipe = write(tmp_path / "rows.csv", age=dict.fromkeys(range(1, ROWS, 10), "999")), recipe_of()
+
+    def summary_of(read_as):
+        streamed = read_or_stream(recipe, path, KEY, read_as)
+        loaded = read_rows(recipe, path, labelled=True, read_as=read_as)
+        summary, body = summarize(document(), path, KEY, streamed, finds_codes=True)
+        assert (summary, body) == summarize(document(), path, KEY, loaded, finds_codes=True)
+        return summary
+
+    assert "column age has 999 in 30 rows" in summary_of([])["codes"]
+    assert summary_of(["missing=age=999"])["codes"] == summary_of(["real=age=999"])["codes"] == ""

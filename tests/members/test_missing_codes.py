@@ -1,0 +1,160 @@
+"""A member's approval stops on a missing code, and its declaration applies wherever the job's rows are read."""
+
+import html
+import json
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import grpc
+import pytest
+
+from node._proto import operator_pb2
+from node.api import DaemonRefused, InvalidArgument, Member
+from node.learning.spec.modelfile import open_model
+from node.operator import OperatorClient
+from node.operator.server import OperatorServer
+from node.operator.socket import socket_path
+from tests.members.test_web import served
+from tests.members.test_web_jobs import proposed
+from tests.tools.coded_rows import LOGISTIC, TREES, coded_rows, job_of
+from tests.tools.sharing import add_rows
+from tests.tools.tree_jobs import tree_members
+
+pytestmark = pytest.mark.slow
+
+STOP = "weight has 999 in 50 rows.* --missing weight=999.* --real weight=999"
+
+
+def model_of(job):
+    assert job["state"] == "done", job["reason"]
+    return open_model(Path(job["model_path"]).read_bytes())
+
+
+def files_with(text, folder):
+    return {path.parent.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
+
+
+async def restart(network, org, stack):
+    await network.cluster.kill(org)
+    member = await network.cluster.restart(org)
+    server = OperatorServer(member.up.backend, member.folder.root)
+    await server.start()
+    stack.push_async_callback(server.close)
+    network.clients[org] = await stack.enter_async_context(Member(member.folder.root))
+
+
+@pytest.mark.parametrize(("recipe", "in_vault"), [(LOGISTIC, False), (TREES, True)], ids=["file", "trees in vault"])
+async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp_path, recipe, in_vault):
+    async with tree_members(tmp_path, 2) as network, AsyncExitStack() as stack:
+        network.files["m1"].write_text(coded_rows("", label_code=" "))
+        network.files["m2"].write_text(coded_rows("", seed=1))
+        clean = await network.run(job_of(recipe))
+        folder, rows = network.cluster["m1"].folder.root, coded_rows("999", label_code="9")
+        (folder / "coded.csv").write_text(rows)
+        if in_vault:
+            await add_rows(network.cluster, "m1/coded", rows, tmp_path)
+        data = {"data_set": "coded"} if in_vault else {"data": "coded.csv"}
+        id_ = await network.propose(job_of(recipe))
+
+        with pytest.raises(DaemonRefused, match=STOP):
+            await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9"])
+        with pytest.raises(DaemonRefused, match="wieght"):
+            await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "wieght=999"])
+        outcome = await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "weight=999"])
+        await restart(network, "m1", stack)
+        await network.clients["m2"].jobs.approve(id_, "rows.csv")
+        coded, m1 = await network.ended(id_), network.clients["m1"]
+
+        assert "your data is read with --missing ill=9 --missing weight=999" in outcome.notes
+        assert model_of(coded) == model_of(clean)
+        assert coded["rows"] == clean["rows"]
+        assert (await m1.models.evaluate(id_)).metrics == (await m1.models.evaluate(clean["id"])).metrics
+
+        continued = await m1.jobs.continue_from(id_)
+        await network.cluster.until_height(continued.height)
+        outcome = await m1.jobs.approve(continued.id, **data)
+
+        assert "your data is read with --missing ill=9 --missing weight=999, as before" in outcome.notes
+        assert (await m1.jobs.get(continued.id))["rows"]["m1"] == clean["rows"]["m1"]
+        assert files_with(b"weight=999", folder) == {"approvals"}
+        assert files_with(b"weight=999", network.cluster["m2"].folder.root) == set()
+
+
+async def test_a_private_job_stops_until_the_value_is_confirmed_and_then_trains(tmp_path):
+    columns = [column | {"range": [0, 150]} for column in LOGISTIC["columns"]]
+    recipe = LOGISTIC | {
+        "columns": columns,
+        "reproducible": False,
+        "training": LOGISTIC["training"] | {"batch_rows": None},
+    }
+    async with tree_members(tmp_path, 1) as network:
+        network.files["m1"].write_text(coded_rows("999"))
+        id_, m1 = await network.propose(job_of(recipe, privacy={"epsilon": 4})), network.clients["m1"]
+
+        with pytest.raises(DaemonRefused, match=STOP):
+            await m1.jobs.approve(id_, "rows.csv", real=["age=999"], accept_range=["weight"])
+        await m1.jobs.approve(id_, "rows.csv", real=["weight=999"])
+
+        assert (await network.ended(id_))["state"] == "done"
+
+
+async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
+    for name, code in (("clean.csv", ""), ("coded.csv", "999")):
+        (tmp_path / name).write_text(coded_rows(code))
+    (job := tmp_path / "job.json").write_text(json.dumps(job_of(LOGISTIC)))
+    async with Member(tmp_path / "member") as member:
+        clean = (await member.jobs.try_out(job, tmp_path / "clean.csv")).trial
+        coded = (await member.jobs.try_out(job, tmp_path / "coded.csv")).trial
+        declared = (await member.jobs.try_out(job, tmp_path / "coded.csv", missing=["weight=999"])).trial
+
+        (tmp_path / "program.py").write_text("def load_data(path, config): ...\ndef build_model(config): ...\n")
+        job.write_text(
+            json.dumps(job_of(LOGISTIC | {"columns": [], "model": {"kind": "program", "file": "program.py"}}))
+        )
+        with pytest.raises(InvalidArgument, match="cannot apply --missing weight=999"):
+            await member.jobs.try_out(job, tmp_path / "coded.csv", missing=["weight=999"])
+
+    assert "--missing weight=999" in coded.notes[0]
+    assert not any("would stop" in note for note in declared.notes)
+    assert declared.held_out == clean.held_out != coded.held_out
+
+
+async def test_the_dashboard_shows_the_code_and_takes_declarations():
+    async with served() as (member, _, browser):
+        (member.folder.root / "data").mkdir()
+        (member.folder.root / "data" / "rows.csv").write_text(coded_rows("999", label_code="9"))
+        job = await proposed(member, **LOGISTIC)
+        loader = await proposed(member, columns=[], model={"kind": "program", "source": "pass"})
+        form = {"job": job, "data": "data/rows.csv", "missing[lines]": "ill=9"}
+
+        assert 'name="missing[lines]"' in (await browser.open(f"/jobs/{job}"))[2]
+        assert 'name="missing[lines]"' not in (await browser.open(f"/jobs/{loader}"))[2]
+        assert "cannot apply --missing ill=9" in (await browser.open("/do/jobs.approve", form | {"job": loader}))[2]
+        status, _, page = await browser.open("/do/jobs.approve", form)
+        assert (status, "weight has 999 in 50 rows" in page) == (422, True)
+        status, _, page = await browser.open("/do/jobs.approve", form | {"missing[lines]": "ill=9\r\n\r\n weight=999"})
+        assert (status, "read with --missing ill=9 --missing weight=999" in html.unescape(page)) == (200, True)
+
+
+async def test_an_older_daemon_gets_no_approval_whose_hints_it_would_ignore(tmp_path):
+    received = []
+
+    async def approve(request, _context):
+        received.append(request.data)
+        return operator_pb2.Outcome(final=True, accepted=True)
+
+    method = grpc.unary_unary_rpc_method_handler(
+        approve, operator_pb2.Approval.FromString, operator_pb2.Outcome.SerializeToString
+    )
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("lepton.Operator", {"Approve": method})])
+    server.add_insecure_port(f"unix:{socket_path(tmp_path)}")
+    await server.start()
+    try:
+        async with OperatorClient(tmp_path) as client:
+            with pytest.raises(DaemonRefused, match="older release.* restart it"):
+                await client.approve(bytes(32), "coded.csv", read_as=["missing=weight=999"])
+            await client.approve(bytes(32), "clean.csv")
+    finally:
+        await server.stop(0)
+
+    assert received == ["clean.csv"]
