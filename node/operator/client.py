@@ -43,7 +43,12 @@ class OperatorClient:
         self._folder = folder
         self._channel = grpc.aio.insecure_channel(
             f"unix:{socket_path(folder)}",
-            options=[("grpc.max_receive_message_length", 64 << 20), ("grpc.enable_retries", 0)],
+            options=[
+                ("grpc.max_receive_message_length", 64 << 20),
+                # A refusal travels as metadata, and may list the missing codes of hundreds of columns.
+                ("grpc.max_metadata_size", 1 << 20),
+                ("grpc.enable_retries", 0),
+            ],
         )
         self._stub = operator_pb2_grpc.OperatorStub(self._channel)  # type: ignore[no-untyped-call]
 

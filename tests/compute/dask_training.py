@@ -27,6 +27,7 @@ from node.local.run import settle
 from node.ml.ports import LearnerError
 from node.programs.sandbox import why_not
 from tests.tools.bench.training import read_records, train_federated
+from tests.tools.coded_rows import LOGISTIC, coded_rows
 from tests.tools.dask_cluster import dask_cluster
 
 pytestmark = pytest.mark.timeout(280)
@@ -64,13 +65,13 @@ def cluster(tmp_path):
 
 
 @asynccontextmanager
-async def learner_on(address, root, **learning):
+async def learner_on(address, root, read_as_of=None, **learning):
     """The learner that a daemon with these settings has."""
     fields = {"learning": {"engine": "dask", **learning}, "compute": {"scheduler": address}}
     settings = Settings.model_validate({"org": ORG, "listen": "127.0.0.1:1", **fields})
     root.mkdir()
     engine = cluster_of(settings, root)
-    learner = learner_of(Folder(root), settings, KEY, engine)
+    learner = learner_of(Folder(root), settings, KEY, engine, read_as_of=read_as_of)
     try:
         yield learner
     finally:
@@ -89,6 +90,24 @@ def log_of(root, job=JOB):
 
 def ignore(_line):
     pass
+
+
+async def test_the_worker_reads_the_table_with_the_approved_hints(cluster, tmp_path):
+    async def read_as_of(_job):
+        return ["missing=weight=999"]
+
+    clean, coded, recipe = tmp_path / "clean.csv", tmp_path / "coded.csv", json.dumps(LOGISTIC).encode()
+    clean.write_text(coded_rows(""))
+    coded.write_text(coded_rows("999"))
+    async with learner_on(cluster[0], tmp_path / "member", read_as_of) as learner:
+        assert "weight has 999" in (await learner.review(JOB, recipe, coded, [])).suspected_codes
+        plan = await learner.prepare(JOB, recipe, {ORG: (await learner.statistics(JOB, recipe, coded)).blob})
+
+        models = [
+            await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore) for data in (coded, clean)
+        ]
+
+    assert models[0] == models[1]
 
 
 async def test_a_round_survives_a_cancellation_and_a_killed_worker(cluster, tmp_path):

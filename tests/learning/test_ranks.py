@@ -11,6 +11,7 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
+from tests.tools.coded_rows import LOGISTIC, coded_rows
 
 pytestmark = pytest.mark.slow
 
@@ -182,6 +183,24 @@ def data(tmp_path):
     rows = [f"{rng.normal() + n % 3},{rng.normal()},{'abc'[n % 3]},{1 + n % 7},{n % 2}\n" for n in range(101)]
     (tmp_path / "rows.csv").write_text("x,y,kind,weight,event\n" + "".join(rows))
     return tmp_path / "rows.csv"
+
+
+async def test_all_ranks_read_the_table_with_the_approved_hints(pair, tmp_path):
+    async def read_as_of(_job):
+        return ["missing=weight=999"]
+
+    clean, coded = tmp_path / "clean.csv", tmp_path / "coded.csv"
+    clean.write_text(coded_rows(""))
+    coded.write_text(coded_rows("999"))
+    pair.two = ProcessLearner(ORG, workers=2, read_as_of=read_as_of)
+    plan, notes = await pair.prepare(LOGISTIC, coded)
+
+    one = await pair.one.train(JOB, plan.preprocessing, clean, 1, plan.initial, print)
+    two = await pair.two.train(JOB, plan.preprocessing, coded, 1, plan.initial, print)
+
+    assert "split across 2 workers" in notes[-1]
+    assert pair.other_ranks()
+    assert np.frombuffer(two.parameters, "<f4") == pytest.approx(np.frombuffer(one.parameters, "<f4"), abs=1e-5)
 
 
 async def test_two_ranks_match_one_process_even_if_one_fails(pair, data):

@@ -2,7 +2,6 @@
 
 import html
 import json
-from contextlib import AsyncExitStack
 from pathlib import Path
 
 import grpc
@@ -12,7 +11,6 @@ from node._proto import operator_pb2
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.learning.spec.modelfile import open_model
 from node.operator import OperatorClient
-from node.operator.server import OperatorServer
 from node.operator.socket import socket_path
 from tests.members.test_web import served
 from tests.members.test_web_jobs import proposed
@@ -34,18 +32,9 @@ def files_with(text, folder):
     return {path.parent.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
 
 
-async def restart(network, org, stack):
-    await network.cluster.kill(org)
-    member = await network.cluster.restart(org)
-    server = OperatorServer(member.up.backend, member.folder.root)
-    await server.start()
-    stack.push_async_callback(server.close)
-    network.clients[org] = await stack.enter_async_context(Member(member.folder.root))
-
-
 @pytest.mark.parametrize(("recipe", "in_vault"), [(LOGISTIC, False), (TREES, True)], ids=["file", "trees in vault"])
 async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp_path, recipe, in_vault):
-    async with tree_members(tmp_path, 2) as network, AsyncExitStack() as stack:
+    async with tree_members(tmp_path, 2) as network:
         network.files["m1"].write_text(coded_rows("", label_code=" "))
         network.files["m2"].write_text(coded_rows("", seed=1))
         clean = await network.run(job_of(recipe))
@@ -61,7 +50,7 @@ async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp
         with pytest.raises(DaemonRefused, match="wieght"):
             await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "wieght=999"])
         outcome = await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "weight=999"])
-        await restart(network, "m1", stack)
+        await network.restart("m1")
         await network.clients["m2"].jobs.approve(id_, "rows.csv")
         coded, m1 = await network.ended(id_), network.clients["m1"]
 
@@ -96,6 +85,17 @@ async def test_a_private_job_stops_until_the_value_is_confirmed_and_then_trains(
         await m1.jobs.approve(id_, "rows.csv", real=["weight=999"])
 
         assert (await network.ended(id_))["state"] == "done"
+
+
+async def test_all_codes_of_a_wide_table_are_listed(tmp_path):
+    names, rows = [f"answer_to_question_{number}" for number in range(200)], coded_rows("999").splitlines()[1:]
+    lines = [[*names, "ill"], *([row.split(",")[0]] * len(names) + [row[-1]] for row in rows)]
+    async with tree_members(tmp_path, 1) as network:
+        network.files["m1"].write_text("\n".join(map(",".join, lines)))
+        id_ = await network.propose(job_of(TREES | {"columns": [{"kind": "numeric", "name": name} for name in names]}))
+
+        with pytest.raises(DaemonRefused, match=r"--real answer_to_question_199=999$"):
+            await network.approve(id_)
 
 
 async def test_a_dry_run_warns_and_takes_the_same_options(tmp_path):
@@ -151,7 +151,7 @@ async def test_an_older_daemon_gets_no_approval_whose_hints_it_would_ignore(tmp_
     await server.start()
     try:
         async with OperatorClient(tmp_path) as client:
-            with pytest.raises(DaemonRefused, match="older release.* restart it"):
+            with pytest.raises(DaemonRefused, match=r"older release.* restart it"):
                 await client.approve(bytes(32), "coded.csv", read_as=["missing=weight=999"])
             await client.approve(bytes(32), "clean.csv")
     finally:

@@ -22,6 +22,8 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 from node.tables import SuspectedCode, describe_codes
 
+_CODES_MAX: Final = 300
+"""A reply's header is limited. Further codes are reported once these are declared."""
 _SCALE_MAX: Final = 10
 """Usual initializations and learning rates suit targets within this factor of 1."""
 
@@ -94,7 +96,7 @@ def summarize(
             "notes": notes,
             "reading": all_rows.reading,
             "outside": outside,
-            "codes": describe_codes(codes) if codes else "",
+            "codes": describe_codes(codes[:_CODES_MAX]) if codes else "",
         },
         blobs if len(blobs) == 1 else [merge_blobs(blobs)],
     )

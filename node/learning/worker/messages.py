@@ -33,9 +33,7 @@ ERROR_CHARACTERS_MAX: Final = 300
 
 def safe_line(text: str) -> str:
     """Escape and shorten a worker's text for display. Applying this again changes nothing."""
-    text = text[: LINE_CHARACTERS_MAX + 1]
-    # `printable` would also escape the joiners that column names may contain.
-    return _shortened(text if unsafe_character(text) is None else printable(text))
+    return _shortened(_escaped(text[: LINE_CHARACTERS_MAX + 1]))
 
 
 def safe_message(text: str) -> str:
@@ -46,6 +44,11 @@ def safe_message(text: str) -> str:
 def ranks_failure(size: int, duration: str, reason: str) -> str:
     """The note for the job's log when training falls back to one process."""
     return safe_line(f"Training on {size} workers failed, so one process trains {duration}: {reason}")
+
+
+def _escaped(text: str) -> str:
+    # `printable` would also escape the joiners that column names may contain.
+    return text if unsafe_character(text) is None else printable(text)
 
 
 def _shortened(text: str) -> str:
@@ -85,7 +88,8 @@ class StatisticsReply(StrictModel):
     reading: Notes
     outside: dict[Line, Line] = Field(max_length=COLUMNS_MAX + 1)
     device: Line = ""
-    codes: Annotated[str, AfterValidator(safe_message)] = ""
+    codes: Annotated[str, AfterValidator(_escaped)] = ""
+    """Not shortened, because it ends with options to copy."""
 
     added = ("device", "codes")
 
