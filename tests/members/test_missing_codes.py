@@ -57,7 +57,9 @@ async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp
         assert "your data is read with --missing ill=9 --missing weight=999" in outcome.notes
         assert model_of(coded) == model_of(clean)
         assert coded["rows"] == clean["rows"]
-        assert (await m1.models.evaluate(id_)).metrics == (await m1.models.evaluate(clean["id"])).metrics
+        # A client needs the passphrase to open the vault, and these members have none.
+        if not in_vault:
+            assert (await m1.models.evaluate(id_)).metrics == (await m1.models.evaluate(clean["id"])).metrics
 
         continued = await m1.jobs.continue_from(id_)
         await network.cluster.until_height(continued.height)
