@@ -32,7 +32,7 @@ ROWS = 400
 HINTS = ("missing=age=999", "missing=ill=9")
 
 
-async def train(net, recipe=RECIPE, rounds=1, coded=None):
+async def train(net, recipe=RECIPE, rounds=1, coded=None, hints=HINTS):
     """Train on `job.csv`, which is not the study's table. Returns the job as its proposer shows it.
 
     The member `coded` has missing codes in its file, and declares them.
@@ -48,7 +48,7 @@ async def train(net, recipe=RECIPE, rounds=1, coded=None):
         if org == coded:
             lines += ["999,0", "999,1", "55,9"] * 20
         (cluster[org].folder.root / "job.csv").write_text("\n".join(["age,ill", *lines]))
-        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", (), HINTS * (org == coded))).accepted
+        assert (await cluster[org].up.backend.approve(job, "job.csv", "", b"", (), hints * (org == coded))).accepted
 
     def shown(org):
         return cluster[org].up.backend.jobs(job)[0]
@@ -121,6 +121,20 @@ async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
         assert everything.rows == ROWS + 40
         assert comparison.training_rows == job["rows"]["m2"]
         assert "excluded 20 of 460 rows, in which the label ill is missing" in comparison.notes
+
+
+async def test_a_site_does_not_score_a_code_that_an_older_release_approved():
+    async with study_cluster() as net:
+        job = await train(net, coded="m2", hints=("real=age=999", "missing=ill=9"))
+        approval = net.cluster["m2"].folder.approvals / f"{job['id']}.json"
+        approval.write_text(json.dumps(json.loads(approval.read_text()) | {"read_as": ["missing=ill=9"]}))
+        study = await net.start(kinds=("validate",))
+
+        summary = await net.ended(await net.ask(validation_query(job)))
+
+        assert summary["digest"] is None
+        assert "999" not in summary["reason"]
+        assert "999 in column age" in "".join(net.read("m2", "study", study=study.hex())["notes"])
 
 
 async def test_trees_are_validated_like_other_models():

@@ -64,6 +64,7 @@ def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedC
         suspects = {code.value: code for code in find_missing_codes(name, values, real=real)}
         if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES:
             reference = _reference_sample(declared[name], preprocessing.numeric[name])
+            reference = reference if (values % 1 > 0).any() else np.rint(reference)
             for code in find_missing_codes(name, np.concatenate([values, reference]), real=real):
                 if count := int(np.count_nonzero(values == code.value)):
                     suspects.setdefault(code.value, replace(code, rows=count))
@@ -102,5 +103,6 @@ def _reference_sample(column: Numeric, scaling: Standardization) -> Floats:
     quantiles = NormalDist(scaling.mean, scaling.scale).quantiles(_REFERENCE_VALUES + 1)
     with np.errstate(over="ignore"):
         sample = untransformed(column, np.array(quantiles))
-    low, high = column.range or (-VALUE_MAX, VALUE_MAX)
+    # A normal distribution's lower tail would explain the negative codes of a quantity such as an age.
+    low, high = column.range or (0 if scaling.mean > scaling.scale else -VALUE_MAX, VALUE_MAX)
     return sample[(low <= sample) & (sample <= high)]
