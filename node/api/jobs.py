@@ -117,6 +117,8 @@ class Jobs:
         model: Literal["trees"] | None = None,
         schema: str = "",
         read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Draft:
         """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
@@ -128,22 +130,28 @@ class Jobs:
             model: `"trees"` for gradient-boosted trees. Default: a linear model or an MLP, by the table's size.
             schema: A schema file or registered schema, used if `table` is None.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            missing: `COLUMN=CODE` for missing-value codes that only this table has. They stay out of the job.
+            real: `COLUMN=VALUE` for real values that look like such codes.
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
         from node.app.jobs.draft import draft_from_rows, draft_from_schema
+        from node.tables import code_hints
 
         if model not in (None, TREES):
             raise InvalidArgument(f'model must be "trees" or None, not {model!r}')
         is_trees = model == TREES
+        hints = (*read_as, *code_hints(missing, real))
         if table is None:
+            if missing or real:
+                raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
             return Draft(source, draft_from_schema(source, columns, label, event, is_trees=is_trees))
         path = Path(table)
         size = await run_in_thread(lambda: path.stat().st_size)
         drafted = await run_in_thread(
             lambda: draft_from_rows(
-                path, label, event=event, is_trees=is_trees, read_as=read_as, progress=lambda done: progress(done, size)
+                path, label, event=event, is_trees=is_trees, read_as=hints, progress=lambda done: progress(done, size)
             )
         )
         progress(size, size)

@@ -14,9 +14,11 @@ from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.cli.common import CommandError, MemberFolder, call_member, console, print_note, print_table, write_out
 from node.cli.draft_options import (
     ExtraFiles,
+    Missing,
     ModelName,
     NodeConfig,
     ReadAs,
+    Real,
     RunConfig,
     ScriptArguments,
     reject_arguments,
@@ -40,6 +42,17 @@ class _Target:
     name: str
     purpose: str
     force: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """A table and how to read it, or else a schema."""
+
+    path: Path | None
+    schema: str
+    read_as: Sequence[str]
+    missing: Sequence[str]
+    real: Sequence[str]
 
 
 def new(
@@ -69,6 +82,8 @@ def new(
         float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
     ] = None,
     read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
     script: Annotated[Path | None, typer.Option(help="Draft from this training script instead. Needs --data.")] = None,
     flower: Annotated[Path | None, typer.Option(help="Draft from the Flower app in this folder instead.")] = None,
     members: Annotated[
@@ -102,6 +117,8 @@ def new(
     Example: lepton job new --flower ./my-app --out job.toml
     """
     target = _Target(out, name or "", purpose or "", force)
+    if script is not None or flower is not None:
+        reject_options("a table", missing=missing, real=real)
     if script is not None:
         reject_options("a table", label=label, event=event, model=model, schema=schema, read_as=read_as)
         reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
@@ -127,7 +144,8 @@ def new(
         raise typer.BadParameter("name the column to predict", param_hint="'--label'")
     if (path is None) == (schema is None):
         raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
-    _from_table(context.obj, target, path, schema or "", label, event, model, epsilon, read_as or ())
+    source = _Source(path, schema or "", read_as or (), missing or (), real or ())
+    _from_table(context.obj, target, source, label, event, model, epsilon)
 
 
 def _reject_epsilon(subject: str, epsilon: float | None) -> None:
@@ -138,13 +156,11 @@ def _reject_epsilon(subject: str, epsilon: float | None) -> None:
 def _from_table(
     folder: MemberFolder,
     target: _Target,
-    path: Path | None,
-    schema: str,
+    source: _Source,
     label: str,
     event: str | None,
     model: ModelName | None,
     epsilon: float | None,
-    read_as: Sequence[str],
 ) -> None:
     # Imported lazily: loads pyarrow.
     from node.app.jobs.draft import require_trees_apply
@@ -157,12 +173,14 @@ def _from_table(
         draft = call_member(
             folder,
             lambda member: member.jobs.draft(
-                path,
+                source.path,
                 label=label,
                 event=event,
                 model=TREES if model else None,
-                schema=schema,
-                read_as=read_as,
+                schema=source.schema,
+                read_as=source.read_as,
+                missing=source.missing,
+                real=source.real,
                 progress=bar,
             ),
         )
@@ -170,12 +188,12 @@ def _from_table(
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
     print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
     if epsilon is not None:
-        print_note(PUBLIC_KNOWLEDGE)
+        print_notes([PUBLIC_KNOWLEDGE, *draft.job.unit_notes])
     elif draft.job.suits_trees:
         print_note(TREES_SUGGESTION)
     # Validate after writing, so that a draft that exceeds a limit is there to be edited.
     Member(folder.dir, say=print_note).jobs.read(out)
-    _print_next_step(out, path or "FILE")
+    _print_next_step(out, source.path or "FILE", draft.job.options)
 
 
 def _draft_row(column: "Input") -> tuple[str, str, str]:
@@ -234,6 +252,10 @@ def _from_flower(
     _print_next_step(out, data or "PATH")
 
 
-def _print_next_step(out: Path, data: Path | str) -> None:
-    advice = f"Wrote {out}. Review it, then test it with: lepton job check {out} --data {data}"
+def _print_next_step(out: Path, data: Path | str, options: str = "") -> None:
+    check = shlex.join(["lepton", "job", "check", str(out), "--data", str(data)])
+    advice = f"Wrote {out}. Review it, then test it with: {check}"
+    if options:
+        approve = shlex.join(["lepton", "job", "approve", "JOB", "--data", str(data)])
+        advice += f" {options}\nThese options are not part of the job, so approve it with: {approve} {options}"
     console.print(advice, markup=False, soft_wrap=True)

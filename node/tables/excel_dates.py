@@ -1,6 +1,9 @@
-"""Converts Excel serial numbers, which count days from the start of 1900, to dates and times."""
+"""Recognizes and converts Excel serial numbers, which count days from the start of 1900."""
 
-from collections.abc import Iterable
+import re
+import shlex
+from collections import Counter
+from collections.abc import Collection, Iterable
 from typing import Any, Final
 
 import numpy as np
@@ -8,6 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.tables.errors import TableError
+from node.tables.matching import name_words
+from node.tables.missing_codes import Floats, find_codes_in_counts
 from node.tables.raw import Numbers
 from node.tables.typed import as_text, plain, typed
 
@@ -18,23 +23,62 @@ _FALSE_LEAP_DAY: Final = 60
 """Excel counts 1900-02-29, which did not exist."""
 _END: Final = 2_958_466
 """The day after 9999-12-31."""
+_DATE_NAME: Final = re.compile(
+    r"\b(\w*(?<!up)(?<!candi)(?<!man)date|date\w*|\w*datum|dob|dod|dt|fecha|timestamp|birthday)\b"
+)
+_EVENT_NAME: Final = re.compile(
+    r"\b(admi[ts]\w*|discharg\w*|born|birth|death|died|diagnos\w*|enrol\w*|hired?|visit|start\w*|end(ed)?|onset"
+    r"|created|updated|opened|closed|signup|day|time|when|since|\w+ed (at|on))\b"
+)
+_AMOUNT_NAME: Final = re.compile(
+    r"\b(salary|income|wage|pay|price|cost|charges?|fee|amount|amnt|balance|total|sales|revenue|spend|value|count"
+    r"|mileage|miles|km|odometer|seconds|ms|per|to date|id|code)\b"
+)
+_ANY_DATES: Final = (3_654, 73_050)
+"""1910 to 2099."""
+_RECENT_DATES: Final = (29_221, 51_501)
+"""1980 to 2040."""
 
 
-def date_type(where: str, batches: Iterable[tuple[Any, Numbers]]) -> str:
+def why_serial_dates(column: str, values: Floats) -> str:
+    """The evidence that a numeric column holds serial dates; empty if it doesn't. Salaries have the same values."""
+    name, values = " ".join(name_words(column)), values[values > 0]
+    if not len(values) or _AMOUNT_NAME.search(name) or not (_DATE_NAME.search(name) or _EVENT_NAME.search(name)):
+        return ""
+    low, high = _ANY_DATES if _DATE_NAME.search(name) else _RECENT_DATES
+    plausible = values[(values >= low) & (values <= high)]
+    if len(plausible) < 0.95 * len(values):
+        return ""
+    first, last = from_serials(pa.array([plausible.min(), plausible.max()]), "date32[day]").to_pylist()
+    return f"{first} to {last}"
+
+
+def date_type(file: str, column: str, batches: Iterable[tuple[Any, Numbers]], real: Collection[float]) -> str:
     """Arrow's name for the type of a converted column, given its cells and row numbers.
 
-    Raises `TableError` for a cell that is neither a serial number nor already a date.
+    Raises `TableError` for a cell that is neither a serial number nor already a date, and for a suspected
+    missing-value code that is not `real`: once converted, it would pass for a date.
     """
+    days: Counter[float] = Counter()
     has_times = False
     for cells, rows in batches:
         times = _times(plain(cells))
         invalid = pc.index(pc.and_(pc.is_valid(plain(cells)), pc.is_null(times)), True).as_py()
         if invalid >= 0:
             raise TableError(
-                f"{where}, row {rows[invalid]}: not an Excel serial date, which is a number such as 45292 "
+                f"{file}, column {column}, row {rows[invalid]}: not an Excel serial date, such as 45292 "
                 "(2024-01-01). Correct the cell, or declare its value with --read-as missing=COLUMN=CODE"
             )
         has_times |= bool(pc.any(pc.not_equal(times, pc.floor_temporal(times, unit="day"))).as_py())
+        counts = pc.value_counts(pc.floor(typed("number", plain(cells))[0].drop_null()))
+        days.update(dict(zip(counts.field("values").to_pylist(), counts.field("counts").to_pylist(), strict=True)))
+    distinct = sorted(days)
+    if codes := find_codes_in_counts(column, np.array(distinct), np.array([days[day] for day in distinct]), real=real):
+        missing, real_hint = (shlex.quote(f"{hint}={column}={codes[0].value}") for hint in ("missing", "real"))
+        raise TableError(
+            f"{file}, column {column}: {codes[0].value} looks like a missing-value code. If it is, pass "
+            f"--read-as {missing}. If it is a date, pass --read-as {real_hint}"
+        )
     return "timestamp[s]" if has_times else "date32[day]"
 
 

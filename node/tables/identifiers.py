@@ -3,13 +3,13 @@
 These are heuristics, so each one returns its evidence for the draft to show.
 """
 
-import re
 from typing import Any, Final
 
 import numpy as np
 import pyarrow.compute as pc
 
 from node.tables.drafting import DraftColumn
+from node.tables.matching import name_words
 from node.tables.typed import as_text, typed
 
 IDENTIFIER_ROWS_MIN: Final = 20
@@ -99,11 +99,6 @@ def _expected_repeats(numbers: np.ndarray[Any, Any]) -> float:
     """How many equal pairs independent draws would have (the birthday problem). The quartiles estimate the range."""
     low, high = np.quantile(numbers.astype(np.float64), (0.25, 0.75))
     return len(numbers) * (len(numbers) - 1) / 2 / max(1.0, 2 * float(high - low))
-
-
-def name_words(name: str) -> list[str]:
-    """The lower-case words of a name in snake case, camel case or plain text, without digits."""
-    return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
 
 
 def _is_prose(cells: Any) -> bool:

@@ -27,6 +27,11 @@ def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
     return _match(wanted, actual, lambda name: re.sub(r"[\s_.-]+", " ", fold(name)).strip(), one_each=True)
 
 
+def name_words(name: str) -> list[str]:
+    """The lower-case words of a name in snake case, camel case or plain text, without digits."""
+    return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
+
+
 def match_categories(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
     """The wanted spelling of each category in `actual` that matches one in `wanted`."""
     return _match(wanted, actual, fold)

@@ -7,15 +7,16 @@ not enough: top-coded values and the zeros of amounts are outliers too. docs/mis
 import math
 import re
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
 
-from node.tables.identifiers import name_words
+from node.tables.matching import name_words
 
 Floats = np.ndarray[Any, np.dtype[np.float64]]
+Counts = np.ndarray[Any, np.dtype[np.int64]]
 
 EVIDENCE_MIN: Final = 7.0
 """The log-likelihood ratio that a suspicion needs: about 1,000 to 1."""
@@ -42,12 +43,13 @@ _LONG_CODES: Final = np.array(
 """The magnitudes of codes with at least two digits, such as 97, 888 and 999.9."""
 _NEVER_ZERO: Final = re.compile(
     "(rest(ing)?|serum|plasma|blood|total|fasting|mean|max|body|baseline|systolic|diastolic)*"
-    "(chol(esterol)?|totchol|[hl]dl|triglycerides?|glucose|creatinine|albumin|ha?emoglobin|hba[c]|bmi|massindex"
+    "(chol(esterol|esterin)?|totchol|[hl]dl|triglycerides?|glucose|creatinine|albumin|ha?emoglobin|hba[c]|bmi|massindex"
     "|t?(rest)?[sd]?bps?|sysbp|diabp|systolic|diastolic|(?<=blood)pressure|heartrate|pulse|skinthickness|waist"
     "|(?<=body)(weight|height)|weight(kg|lbs?)|heightcm|birthweight)"
     "(sys|dia|conc|level|mg|dl|mmol|l|mmhg|bpm|kg|cm|m|g)*"
 )
 """The names of measurements that are never 0 in a living person, without separators or digits."""
+_MAY_BE_ZERO: Final = frozenset({"dose", "intake", "infusion", "change", "diff", "delta", "days", "count", "cost"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +66,7 @@ class _Histogram:
     """Distinct values in ascending order, and the number of rows with each."""
 
     values: Floats
-    rows: np.ndarray[Any, np.dtype[np.int64]]
+    rows: Counts
 
     def __len__(self) -> int:
         return len(self.values)
@@ -91,7 +93,14 @@ def find_missing_codes(column: str, values: Floats, *, real: Collection[float] =
 
     `values` are untransformed, with NaN for what is missing or already declared.
     """
-    histogram = _histogram(values)
+    return find_codes_in_counts(column, *np.unique(values[np.isfinite(values)], return_counts=True), real=real)
+
+
+def find_codes_in_counts(
+    column: str, distinct: Floats, counts: Counts, *, real: Collection[float] = ()
+) -> tuple[SuspectedCode, ...]:
+    """Like `find_missing_codes`, given the distinct values in ascending order and the number of rows with each."""
+    histogram = _Histogram(_without_float32_error(distinct), counts)
     codes: list[float] = []
     # One code may hide another, such as -999 in a column that ends with 99.
     while found := _next_codes(column, histogram.without(codes)):
@@ -101,6 +110,24 @@ def find_missing_codes(column: str, values: Floats, *, real: Collection[float] =
         SuspectedCode(column, int(value) if value.is_integer() else value, rows)
         for value, rows in zip(suspected.values.tolist(), suspected.rows.tolist(), strict=True)
     )
+
+
+def find_codes_among_words(
+    column: str, counts: Mapping[str, int], *, real: Collection[float] = ()
+) -> tuple[SuspectedCode, ...]:
+    """Return the codes in a column of words, such as yes, no and -9, given the number of rows with each text."""
+    numbers = [text for text in counts if re.search("[0-9]", text)]
+    are_codes = all(re.fullmatch("-?[1-9][0-9]*", text) and is_customary_code(float(text)) for text in numbers)
+    if not are_codes or len(counts) - len(numbers) < 2:
+        return ()
+    return tuple(
+        SuspectedCode(column, code, counts[str(code)]) for code in sorted(map(int, numbers)) if code not in real
+    )
+
+
+def is_customary_code(value: float) -> bool:
+    """Whether surveys and registries use this number for missing values, whatever it means in a given column."""
+    return value in (7, 8, 9) or value in range(-9, 0) or abs(value) in _LONG_CODES
 
 
 def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "") -> str:
@@ -118,15 +145,15 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "") -> str:
     return f"{findings}, which look like missing-value codes. If they are, pass {missing}. If not, pass {real}"
 
 
-def _histogram(values: Floats) -> _Histogram:
-    distinct, rows = np.unique(values[np.isfinite(values)], return_counts=True)
+def _without_float32_error(distinct: Floats) -> Floats:
+    """float32 stores 999.9 as 999.9000244."""
+    distinct = distinct.astype(np.float64)
     for code in (*_FRACTIONAL_CODES, *np.negative(_FRACTIONAL_CODES)):
-        # float32 stores 999.9 as 999.9000244.
         index = np.searchsorted(distinct, stored := float(np.float32(code)))
         nearby = distinct[max(0, index - 1) : index + 2]
         if stored in nearby and code not in nearby and not stored.is_integer():
             distinct[index] = code
-    return _Histogram(distinct, rows)
+    return distinct
 
 
 def _next_codes(name: str, column: _Histogram) -> list[float]:
@@ -138,6 +165,7 @@ def _next_codes(name: str, column: _Histogram) -> list[float]:
         or _high_codes(column)
         or [-code for code in _high_codes(-column)]
         or _negative_codes(column)
+        or _low_codes(column)
         or _scale_codes(column)
         or _spikes(column)
         or _zero_code(name, column)
@@ -165,6 +193,15 @@ def _high_codes(column: _Histogram) -> list[float]:
     return []
 
 
+def _low_codes(column: _Histogram) -> list[float]:
+    """Nines far below all other values, such as a year of 99."""
+    code, rest = column.values[0], column[1:]
+    if code not in _NINES or len(rest) < QUANTITY_VALUES_MIN or _has_prices(rest):
+        return []
+    is_detached = rest.values[0] >= 3 * code if code > 99 else rest.values[0] >= 10 * code and column.rows[0] > 1
+    return [code] * bool(is_detached)
+
+
 def _run(codes: _Histogram) -> _Histogram:
     """The first code and those that follow it without a gap, such as 998 and 999."""
     return codes[: 1 + int(np.argmax(np.append(np.diff(codes.values) > 1, True)))]
@@ -172,26 +209,32 @@ def _run(codes: _Histogram) -> _Histogram:
 
 def _is_detached(rest: _Histogram, codes: _Histogram) -> bool:
     """Whether the gap below the first code is too wide for it to be the tail of the rest, or a cap on it."""
-    code, edge, rows = codes.values[0], rest.values[-1], _run(codes).total
+    code, edge, run = codes.values[0], rest.values[-1], _run(codes)
     gap, span = code - edge, max(edge - rest.values[0], abs(edge), 1)
-    is_short, has_nines = code < 100, bool(np.isin(np.floor(_run(codes).values), _NINES).any())
+    is_short, has_nines = code < 100, bool(np.isin(np.floor(run.values), _NINES).any())
     if is_short and edge > 0 and codes[codes.values < 100].total > rest.total and gap < span:
+        # Most oxygen saturations are 96 to 99.
         return False
     if _has_prices(rest) or _is_sparse_amount(rest):
         return bool(code > 10 * span)
     if gap >= span * (1 if has_nines and not is_short else 3):
-        return rest.total >= NEIGHBORS and (has_nines or rows > 1 or gap >= 10 * span or len(codes) > 1)
-    if len(rest) < NEIGHBORS:
-        return False
-    spacings = np.diff(rest.values[-NEIGHBORS - 1 :])
+        return rest.total >= NEIGHBORS and (has_nines or run.total > 1 or gap >= 10 * span or len(codes) > 1)
+    return len(rest) >= NEIGHBORS and _gap_evidence(rest, run, span) >= EVIDENCE_MIN * (1 if has_nines else 2)
+
+
+def _gap_evidence(rest: _Histogram, run: _Histogram, span: float) -> float:
+    """The log-likelihood ratio against a tail, which would have spread the run's rows over all values in the gap."""
+    gap, spacings = run.values[0] - rest.values[-1], np.diff(rest.values[-NEIGHBORS - 1 :])
+    resolution = np.median(np.diff(rest.values[-100:]))
+    if (tail := rest[-4 * NEIGHBORS :])[tail.values % 5 == 0].total >= 0.6 * tail.total:
+        # People round their answers, such as weekly hours, so most values in the gap were never likely.
+        resolution = max(resolution, 5)
+    # After a narrow gap, a rare 95 may be a real age, however common 99 is.
+    rows = run.total if gap >= 2 * len(run) * resolution else run.rows[0]
     # If the code were a cap on a Pareto tail with index 1, the gap would hold this many rows.
     expected_rows = rows * gap / span
     is_gap = gap >= 3 * spacings.max() or (expected_rows >= 5 and gap >= 2 * np.median(spacings))
-    resolution = np.median(np.diff(rest.values[-100:]))
-    if not is_gap or gap < 3 * resolution:
-        return False
-    # A tail would have spread these rows over all the values in the gap.
-    return bool((rows - 1) * math.log(gap / resolution) >= EVIDENCE_MIN * (1 if has_nines else 2))
+    return float((rows - 1) * math.log(gap / resolution)) if is_gap and gap >= 3 * resolution else 0.0
 
 
 def _has_prices(column: _Histogram) -> bool:
@@ -215,18 +258,20 @@ def _is_spiked_run(rest: _Histogram, codes: _Histogram) -> bool:
 
 def _scale_codes(column: _Histogram) -> list[float]:
     """7, 8 and 9 beyond a scale such as 0 to 1 or 1 to 5."""
-    if len(column) > 9 or not np.isin(column.values, range(10)).all():
+    if len(column) > 9 or not np.isin(column.values, range(-3, 10)).all():
         return []
     for first in (7, 8, 9):
         rest, codes = column[column.values < first], column[column.values >= first]
         if first not in codes.values or len(rest) < 2 or rest.values[0] > 1 or codes.total > rest.total:
             continue
-        gap, is_whole = first - rest.values[-1], bool((np.diff(rest.values) == 1).all())
+        gap, steps = first - rest.values[-1], np.diff(rest.values)
+        is_whole = (steps == 1).all() or (len(rest) >= 4 and steps[-1] == 1 and 9 in codes.values)
         if 9 in codes.values:
             is_code = (len(rest) == 2 and rest.rows.min() >= NEIGHBORS) or _ends_before(rest, codes)
         else:
             # Without a 9, the tail of a count is likelier, unless the scale's last value is common.
-            is_code = gap >= 3 and rest.rows[-1] >= min(20, rest.total / 10) and _ends_before(rest, codes)
+            is_sharp = rest.rows[-1] >= min(20, rest.total / 10)
+            is_code = gap >= 3 and codes.total > 1 and is_sharp and _ends_before(rest, codes)
         if is_whole and is_code:
             return list(codes.values)
     return []
@@ -270,18 +315,20 @@ def _is_unsigned(rest: _Histogram, codes: _Histogram) -> bool:
     if not len(positive) or np.array_equal(positive.values, (-codes).values):
         # A signed scale, or a flag that is -1 for true.
         return False
-    is_quantity = len(positive) >= QUANTITY_VALUES_MIN
-    if is_quantity and positive.quantile(0.05 if codes.total >= 3 else 0) >= 10 * -codes.values[-1]:
+    is_quantity, is_repeated = len(positive) >= QUANTITY_VALUES_MIN, codes.total >= 3
+    if (is_quantity or is_repeated) and positive.quantile(0.05 if is_repeated else 0) >= 10 * -codes.values[-1]:
         return True
     if not np.isin(codes.values, (-1, -7, -8, -9)).any():
         return False
-    if is_quantity:
-        is_continuous = positive[positive.values % 1 != 0].total >= 0.8 * positive.total and codes.total >= 3
-        ends_abruptly = codes.values[0] == -1 and codes.total >= SPIKE_ROWS_MIN
-        if is_continuous or ends_abruptly:
+    if is_quantity and is_repeated and positive[positive.values % 1 != 0].total >= 0.8 * positive.total:
+        return True
+    if codes.values[0] == -1 and len(positive) >= 4:
+        # A signed quantity with this many rows at -1 would have some at -2.
+        is_spike = is_quantity and is_repeated and codes.total >= 3 * positive.rows[:NEIGHBORS].max()
+        if is_spike or codes.total >= SPIKE_ROWS_MIN:
             return True
     is_regular = len(rest) > 1 and np.diff(rest.values[:NEIGHBORS]).min() < rest.values[0] - codes.values[-1]
-    return bool(is_regular) and _ends_before(-rest, -codes)
+    return bool(is_regular or codes.values[0] == -9) and _ends_before(-rest, -codes)
 
 
 def _spikes(column: _Histogram) -> list[float]:
@@ -292,18 +339,25 @@ def _spikes(column: _Histogram) -> list[float]:
         around = column[max(0, index - 2 * NEIGHBORS) : index + 2 * NEIGHBORS + 1]
         others = around[~_is_long_code(np.abs(around.values))]
         is_inside = len(others) >= QUANTITY_VALUES_MIN and others.values[0] < column.values[index] < others.values[-1]
-        if is_inside and column.rows[index] >= 10 * others.rows.max() and not _has_prices(others):
+        is_spike = is_inside and column.rows[index] >= 10 * others.rows.max() and not _has_prices(others)
+        # A few typing errors may lie beyond a code.
+        is_almost_last = column.values[index] > 0 and 10 * column[index + 1 :].total <= column.rows[index]
+        if is_spike or (is_almost_last and _is_detached(column[:index], column[index : index + 1])):
             spikes.append(column.values[index])
     return spikes
 
 
 def _zero_code(name: str, column: _Histogram) -> list[float]:
     """0 in a clinical measurement. Only the name tells it from the true 0 of a dose or a wage."""
-    if column.values[0] != 0 or not _NEVER_ZERO.fullmatch("".join(name_words(name))):
+    words, rest = name_words(name), column[1:]
+    if column.values[0] != 0 or _MAY_BE_ZERO & set(words):
         return []
-    rest = column[1:]
+    is_measurement = bool(_NEVER_ZERO.fullmatch("".join(words)))
     if not len(rest):
-        return [0.0] * (column.total >= SPIKE_ROWS_MIN)
+        # Without values to go by, the whole name must match: `high_chol` is a flag.
+        return [0.0] * (is_measurement and column.total >= SPIKE_ROWS_MIN)
+    if not (is_measurement or words in (["weight"], ["height"]) or any(map(_NEVER_ZERO.fullmatch, words))):
+        return []
     # The cholesterol in food has values down to 0.
     is_detached = rest.values[0] > 1 and rest.quantile(0.02) >= rest.quantile(0.5) / 4
     return [0.0] * bool(is_detached and (len(rest) >= QUANTITY_VALUES_MIN or rest.values[0] >= 10))

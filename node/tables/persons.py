@@ -11,7 +11,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.tables.identifiers import name_words
+from node.tables.matching import name_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
 from node.tables.sources import TableSource

@@ -93,7 +93,9 @@ def open_rows(
     dates = {}
     for name in (name for name in selected if name in hints.excel_dates):
         serials = _batches(table, notations, {name: name}, scan, {})
-        dates[name] = date_type(f"{source.name}, column {name}", ((batch.cells[0], batch.rows) for batch in serials))
+        dates[name] = date_type(
+            source.name, name, ((batch.cells[0], batch.rows) for batch in serials), read_as.real_in(name)
+        )
     notes = [
         *table.notes,
         *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),

@@ -50,7 +50,8 @@ from node.analytics.spec.plan import (
     parse_plan,
 )
 from node.tables import DraftColumn, Rows, TableSource, as_text, find_missing_codes, open_rows, plain, typed
-from node.tables.identifiers import is_named_as_count, name_words, why_code, why_identifier
+from node.tables.identifiers import is_named_as_count, why_code, why_identifier
+from node.tables.matching import name_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 SHARED_LEVELS_MAX = 12

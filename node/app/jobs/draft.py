@@ -4,22 +4,25 @@ The draft explains why each excluded column was left out. Statistics about the r
 not published. The daemon never imports this module, because it reads raw data.
 """
 
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.app.common.units import counted
+from node.app.jobs.draft_codes import Codes, code_notes, take_codes, with_codes, with_date_warnings
 from node.app.jobs.draft_columns import (
     Input,
     by_type,
     categorical,
     from_cells,
     from_schema,
+    identifier_reason,
     markers_to_missing,
     with_range,
     within_column_limit,
@@ -32,7 +35,7 @@ from node.app.jobs.draft_trees import tree_inputs, tree_settings
 from node.base.errors import ExplainedError
 from node.base.text import unsafe_character
 from node.learning.data.survival import times_and_events
-from node.learning.data.table import survival_labels
+from node.learning.data.table import joined, select_rows, survival_labels
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.learning.spec.trees import TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL
@@ -40,9 +43,14 @@ from node.ledger.contracts.schemas import SchemaColumn
 from node.ml.ports import LearnerError
 from node.tables import (
     NA_VALUES,
+    Batch,
     DraftColumn,
+    PersonColumn,
     Rows,
+    SuspectedCode,
     as_text,
+    code_hints,
+    describe_codes,
     draft_columns,
     file_source,
     open_rows,
@@ -52,6 +60,8 @@ from node.tables import (
 )
 from node.tables.layout import is_number
 from node.tables.matching import match_names
+from node.tables.persons import person_column_in
+from node.tables.raw import Numbers
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
@@ -76,6 +86,32 @@ class JobDraft:
     event: str | None = None
     """The event column of a survival job, whose `label` is the time."""
     is_trees: bool = False
+    read_as: tuple[str, ...] = ()
+    """The hints that are not part of the job, so that checks and approvals of the same file need them again."""
+    persons: PersonColumn | None = None
+    """The column of person ids, if persons have several rows."""
+
+    @property
+    def options(self) -> str:
+        """`read_as` as shell-quoted options."""
+        words = []
+        for hint in self.read_as:
+            name, _, value = hint.partition("=")
+            words += [f"--{name}", value] if name in ("missing", "real") else ["--read-as", hint]
+        return shlex.join(words)
+
+    @property
+    def unit_notes(self) -> list[str]:
+        """What the proposer of a private job must know about its privacy unit."""
+        if (persons := self.persons) is None:
+            return []
+        notes = [
+            f"{persons.name} repeats ({persons.persons:,} values in {persons.rows:,} rows), so it is the privacy unit: "
+            "epsilon covers all rows of a person. If it doesn't identify persons, change `unit` in [privacy]."
+        ]
+        if persons.missing:
+            notes.append(f"{persons.name} is empty in {counted(persons.missing, 'row')}. Fill in or remove those rows.")
+        return notes
 
     @property
     def suits_trees(self) -> bool:
@@ -91,6 +127,7 @@ class JobDraft:
             if self.event is not None:
                 raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
             label, inputs = with_range(label), tuple(map(with_range, inputs))
+            inputs = tuple(_without_unit(column, self.persons) for column in inputs)
         taken = [column for column in inputs if column.is_taken]
         if self.is_trees:
             settings = tree_settings(label)
@@ -107,7 +144,15 @@ class JobDraft:
             name=name,
             purpose=purpose,
             epsilon=epsilon,
+            persons=self.persons,
+            options=self.options,
         )
+
+
+def _without_unit(column: Input, persons: PersonColumn | None) -> Input:
+    """A recipe rejects its privacy unit as an input, so the draft offers no entry for it."""
+    is_unit = persons is not None and column.name == persons.name
+    return Input(column.name, why_not="it identifies persons, and is the privacy unit") if is_unit else column
 
 
 def require_trees_apply(*, event: str | None = None, epsilon: float | None = None) -> None:
@@ -136,6 +181,46 @@ def draft_from_rows(
     event = _event_named(path.name, event, label, rows.names)
     if event is not None and rows.value_labels:
         rows = open_rows(source, numbers=(label, event), read_as=choice)
+    table, numbers = _load(path, rows, progress)
+    codes: dict[str, Codes] = {}
+    for name in filter(None, (label, event)):
+        table, codes[name] = take_codes(table, name, rows.types[name], choice)
+    target_codes = [code for found in codes.values() for code in found]
+    table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
+    for name in (name for name in rows.names if name not in (label, event)):
+        table, codes[name] = take_codes(table, name, rows.types[name], choice)
+    batches = (Batch(numbers[:0], cells, (), 0) for cells in table.to_batches())
+    seen = {column.name: column for column in draft_columns(replace(rows, batches=batches))}
+    if event is None:
+        predicted = _label(seen[label], plain(table[label].combine_chunks()), codes[label])
+    else:
+        predicted = _time_label(label, event, table, numbers)
+        # A survival label has no `missing` list, so each member declares its own codes.
+        read_as = (*read_as, *code_hints([f"{code.column}={code.value}" for code in target_codes]))
+    features = {name: column for name, column in seen.items() if name not in (label, event)}
+    persons = person_column_in(table.select(list(features)))
+    inputs = _inputs(features, table, codes, persons, is_survival=event is not None, is_trees=is_trees)
+    # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
+    named = [column.name for column in inputs if column.kind == "categorical"]
+    texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
+    inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
+    inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table)
+    targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
+    inputs, warnings = with_leakage_warnings(inputs, targets, table)
+    notes = (
+        *_relevant_notes(rows.notes, [*inputs, predicted]),
+        *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
+        *label_notes,
+        *date_notes,
+        *warnings,
+    )
+    kept = within_column_limit(inputs)
+    kept = tree_inputs(kept) if is_trees else kept
+    return JobDraft(kept, notes, table.num_rows, predicted, event, is_trees, tuple(read_as), persons)
+
+
+def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:
+    """All cells as a `pyarrow.Table`, and the row numbers. Raises `JobDraftError`."""
     batches = []
     for batch in rows.batches:
         if batch.broken:
@@ -144,27 +229,44 @@ def draft_from_rows(
         progress(batch.read_bytes)
     if not any(len(batch.cells) for batch in batches):
         raise JobDraftError(f"{path.name} has no rows after the header")
-    table = pa.Table.from_batches([batch.cells for batch in batches])
-    seen = {column.name: column for column in draft_columns(replace(rows, batches=iter(batches)))}
-    if event is None:
-        predicted = _label(seen.pop(label), plain(table[label].combine_chunks()))
-    else:
-        predicted = _time_label(label, event, table, np.concatenate([batch.rows for batch in batches]))
-        del seen[label], seen[event]
-    inputs = [
-        from_cells(column, plain(table[name].combine_chunks()), is_survival=event is not None, is_trees=is_trees)
-        for name, column in seen.items()
-    ]
-    # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
-    named = [column.name for column in inputs if column.kind == "categorical"]
-    keep_markers = dict.fromkeys(named, NA_VALUES)
-    texts = _texts(open_rows(source, columns=named, texts=keep_markers, only=True, read_as=choice))
-    inputs = [without_unsafe_text(markers_to_missing(column, texts.get(column.name, ()))) for column in inputs]
-    targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
-    inputs, warnings = with_leakage_warnings(inputs, targets, table)
-    notes = (*_relevant_notes(rows.notes, [*inputs, predicted]), *warnings)
-    kept = within_column_limit(inputs)
-    return JobDraft(tree_inputs(kept) if is_trees else kept, notes, table.num_rows, predicted, event, is_trees)
+    return joined(batches)
+
+
+def _labelled(
+    table: Any, numbers: Numbers, targets: Sequence[str], codes: Sequence[SuspectedCode]
+) -> tuple[Any, Numbers, list[str]]:
+    """The rows that training will use, with a note if it will exclude any. Raises `JobDraftError`."""
+    kept = np.logical_and.reduce([np.asarray(plain(table[name].combine_chunks()).is_valid()) for name in targets])
+    subject = " or ".join(targets)
+    if not kept.any():
+        cause = f"; {describe_codes(codes)}" if codes else ""
+        raise JobDraftError(f"cannot use {subject} as the label: all values are missing{cause}")
+    note = f"training will exclude {len(kept) - kept.sum():,} of {len(kept):,} rows, in which {subject} is missing"
+    return *select_rows(table, numbers, kept), [note] * (not kept.all())
+
+
+def _inputs(
+    columns: Mapping[str, DraftColumn],
+    table: Any,
+    codes: Mapping[str, Codes],
+    persons: PersonColumn | None,
+    *,
+    is_survival: bool,
+    is_trees: bool,
+) -> list[Input]:
+    inputs = []
+    for name, column in columns.items():
+        # Standardizing a rare flag weakens the weight decay on it, and a Cox model with few events then overfits.
+        # But a boolean column has no `missing` list.
+        keeps_flags = is_survival and not codes[name]
+        entry = from_cells(column, plain(table[name].combine_chunks()), keeps_flags=keeps_flags, is_trees=is_trees)
+        if entry.kind == "boolean" and codes[name]:
+            entry = categorical(column, dict(sorted((column.counts or {}).items())))
+        if persons is not None and name == persons.name and entry.is_taken:
+            evidence = f"by its name; {persons.persons:,} values in {persons.rows:,} rows"
+            entry = Input(name, why_not=identifier_reason(name, evidence, repeats=True))
+        inputs.append(entry)
+    return inputs
 
 
 def draft_from_schema(
@@ -218,14 +320,9 @@ def _time_label(label: str, event: str, table: Any, rows: np.ndarray[Any, Any]) 
     return Input(label, "numeric", remarks=(f"events in your data: {events.sum():,} of {len(events):,} rows",))
 
 
-def _label(column: DraftColumn, cells: Any) -> Input:
+def _label(column: DraftColumn, cells: Any, codes: Codes) -> Input:
     """The entry for the label column. Raises `JobDraftError` if the column cannot be a label."""
-    if column.missing:
-        total = column.values + column.missing
-        raise JobDraftError(
-            f"the label {column.name} is missing in {column.missing:,} of {total:,} rows; remove those rows"
-        )
-    entry = by_type(column, cells) if column.values else Input(column.name, why_not="all values are missing")
+    entry = by_type(column, cells)
     if entry.kind == "date":
         entry = replace(entry, why_not="it is a date; convert it to a number, such as a duration in days")
     if entry.kind == "boolean" and column.type != "integer":
@@ -236,6 +333,11 @@ def _label(column: DraftColumn, cells: Any) -> Input:
         raise JobDraftError(
             f"cannot use {column.name} as the label: {reason}. Choose a 0/1, categorical or numeric column"
         )
+    if entry.kind == "boolean" and codes:
+        # A plain 0/1 label has no `missing` list.
+        entry = replace(
+            categorical(column, {name: column.rows_of(name) for name in "01"}), categories=("0", "1"), rare=()
+        )
     if entry.kind == "boolean":
         ones = pc.sum(typed("integer", cells)[0]).as_py()
         return replace(entry, remarks=(f"positive in your data: {ones:,} of {column.values:,} rows",))
@@ -243,7 +345,7 @@ def _label(column: DraftColumn, cells: Any) -> Input:
         if character := unsafe_character(text):
             raise JobDraftError(f"the label {column.name!r} contains the control character {character}; remove it")
     # No log transform: the model would predict the mean of the logarithm, which is far below the label's mean.
-    return replace(entry, missing=(), transform="")
+    return with_codes(replace(entry, transform=""), codes)
 
 
 def _label_of_schema(column: SchemaColumn) -> Input:

@@ -27,8 +27,6 @@ TEXT_CHARACTERS_MAX: Final = 128
 """A column with longer values is free text."""
 ROWS_PER_CATEGORY_MIN: Final = 10
 """The fewest rows per category, on average; below it, the column is free text."""
-SENTINEL_ROWS_MIN: Final = 20
-"""The fewest other values from which a missing-value sentinel can stand out."""
 SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
 DATE_PARTS: Final = {"date": ("month", "weekday"), "time": ("month", "weekday", "hour")}
@@ -68,31 +66,33 @@ class Input:
         return not self.why_not
 
 
-def from_cells(column: DraftColumn, cells: Any, *, is_survival: bool = False, is_trees: bool = False) -> Input:
-    """The entry for a feature column, inferred from its values."""
+def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, is_trees: bool = False) -> Input:
+    """The entry for a feature column, inferred from its values. With `keeps_flags`, 0 and 1 are boolean."""
     if not column.values:
         return Input(column.name, why_not="all values are missing")
     distinct = pc.count_distinct(cells).as_py()
     if evidence := why_identifier(column, cells, distinct):
-        reason = f"probably an identifier ({evidence})"
-        if distinct < column.values:
-            reason += f"; to hold out whole groups of rows, set held_out = {quoted(column.name)}"
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
-        return replace(entry, why_not=reason)
-    entry = _feature(column, cells, distinct, is_survival, is_trees)
+        return replace(entry, why_not=identifier_reason(column.name, evidence, repeats=distinct < column.values))
+    entry = _feature(column, cells, distinct, keeps_flags, is_trees)
     return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
 
 
-def _feature(column: DraftColumn, cells: Any, distinct: int, is_survival: bool, is_trees: bool) -> Input:
+def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
+    """Why an identifier is excluded."""
+    advice = f"; to hold out whole groups of rows, set held_out = {quoted(name)}" if repeats else ""
+    return f"probably an identifier ({evidence}){advice}"
+
+
+def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, is_trees: bool) -> Input:
     """Like `by_type`, but an integer may be a code, a count or an amount."""
     texts_max = column.values if is_trees else TEXTS_MAX
     entry = by_type(column, cells, texts_max)
     if column.type != "integer":
         return entry
     if entry.kind == "boolean":
-        # Standardizing a rare flag weakens the weight decay on it, and a Cox model with few events then overfits.
-        if is_survival and not is_named_as_count(column.name):
+        if keeps_flags and not is_named_as_count(column.name):
             return _remarked(entry, "only 0 and 1 here; if it is a count, make it numeric")
         return _remarked(_numeric(column, cells), "only 0 and 1 here, but numeric in case it is a count")
     if evidence := why_code(column, cells):
@@ -185,19 +185,10 @@ def _numeric(column: DraftColumn, cells: Any) -> Input:
     values, _ = typed("number", cells)
     numbers = np.asarray(values.drop_null(), np.float64)
     remarks = list(_missing_remarks(column))
-    sentinel = _missing_sentinel(numbers)
-    missing: tuple[int | float, ...] = ()
-    if sentinel is not None:
-        is_sentinel = numbers == sentinel
-        missing = (int(sentinel) if sentinel == int(sentinel) else sentinel,)
-        remarks.append(f"{missing[0]} probably means missing: it is an outlier in {is_sentinel.sum():,} rows")
-        numbers = numbers[~is_sentinel]
     remarks.append(f"range in your data: {numbers.min():.6g} to {numbers.max():.6g}")
     transform = "signed_log" if _needs_log(numbers) else ""
     observed = (float(numbers.min()), float(numbers.max()))
-    return Input(
-        column.name, "numeric", missing=missing, transform=transform, observed=observed, remarks=tuple(remarks)
-    )
+    return Input(column.name, "numeric", transform=transform, observed=observed, remarks=tuple(remarks))
 
 
 def with_range(column: Input) -> Input:
@@ -208,20 +199,6 @@ def with_range(column: Input) -> Input:
     low, high = math.floor(column.observed[0] / step) * step, math.ceil(column.observed[1] / step) * step
     remark = "the range is rounded from your rows: replace it with limits that are public knowledge"
     return replace(column, range=(f"{low:.15g}", f"{high:.15g}"), remarks=(remark, *column.remarks))
-
-
-def _missing_sentinel(numbers: np.ndarray[Any, Any]) -> float | None:
-    """Detect a missing-value sentinel: a repeated extreme far from the rest, such as a cholesterol of 0 or 999."""
-    for end, rest in (
-        (numbers.min(), numbers[numbers > numbers.min()]),
-        (numbers.max(), numbers[numbers < numbers.max()]),
-    ):
-        if len(numbers) - len(rest) < RARE_ROWS or len(rest) < SENTINEL_ROWS_MIN:
-            continue
-        low, high = np.quantile(rest, (0.25, 0.75))
-        if 0 < high - low < np.abs(rest - end).min():
-            return float(end)
-    return None
 
 
 def _needs_log(numbers: np.ndarray[Any, Any]) -> bool:

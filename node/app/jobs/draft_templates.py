@@ -2,13 +2,14 @@
 
 HEAD = """\
 # Drafted from {source}. Review every line before you propose the job.
-# Proposing publishes these settings to all members permanently, including column names, categories and ranges.
+# Proposing publishes these settings to all members permanently, including column names, categories, ranges
+# and missing-value codes.
 # Comments describe your data and are never published.
 # Every participant's data must have all of these columns, but a column may be empty.
 # To catch unit mismatches, give numeric columns a unit and a plausible range: unit = "mg/dl", range = [0, 1000].
 # Test locally: lepton job check {out} --data FILE
 # Then propose: lepton job propose {out}
-name = {name}
+{options}name = {name}
 purpose = {purpose}    # data granted for a different purpose cannot be used
 rounds = {rounds}
 {patience}# participants = ["north", "south"]    # default: all members
@@ -20,6 +21,8 @@ held_out = true    # each member holds out 20% of its rows to evaluate each roun
 seed = 0
 
 {settings}"""
+
+OPTIONS = "# To check or approve it with the same file, add: {options}\n"
 
 AGGREGATION = """\
 [aggregation]
@@ -81,8 +84,16 @@ epsilon = {epsilon}    # smaller values add more noise
 delta = 1e-5    # keep it well below 1 / rows
 max_grad_norm = 2.0    # each row's gradient is clipped to this norm
 """
+PERSON_PRIVACY = """\
+[privacy]    # differential privacy for each person, over the whole job
+# {warning}
+unit = {unit}    # epsilon covers all rows with the same id; your data has {persons:,} persons in {rows:,} rows
+epsilon = {epsilon}    # smaller values add more noise
+delta = 1e-5    # keep it well below 1 / persons
+max_grad_norm = 1.0    # each person's mean gradient is clipped to this norm
+"""
 PUBLIC_KNOWLEDGE = (
-    "The ranges and categories are published without noise, so they must be public knowledge. "
+    "The ranges, categories and missing-value codes are published without noise, so they must be public knowledge. "
     "Replace any that come from your rows. List every participant's categories: a private job cannot add any."
 )
 PRIVATE_LOGISTIC = """\

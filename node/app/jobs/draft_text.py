@@ -7,6 +7,7 @@ from node.app.formats.schemafile import RARE_ROWS, quoted
 from node.app.jobs import draft_templates as templates
 from node.app.jobs.draft_columns import Input
 from node.app.jobs.draft_settings import Settings
+from node.tables import PersonColumn
 
 
 def job_text(
@@ -20,16 +21,19 @@ def job_text(
     name: str,
     purpose: str,
     epsilon: float | None,
+    persons: PersonColumn | None,
+    options: str,
 ) -> str:
     """The content of the job file."""
     privacy = templates.NOT_PRIVATE if event is None else ""
     if epsilon is not None:
         inputs = [replace(column, open=False) for column in inputs]
-        warning = templates.PUBLIC_KNOWLEDGE.replace(". ", ".\n# ")
-        privacy = templates.PRIVACY.format(epsilon=repr(epsilon), warning=warning)
+        privacy = _privacy(epsilon, persons)
+    printable = "".join(character if character.isprintable() else "?" for character in options)
     head = templates.HEAD.format(
         source=source,
         out=out,
+        options=templates.OPTIONS.format(options=printable) if options else "",
         name=quoted(name),
         purpose=quoted(purpose),
         rounds=settings.rounds,
@@ -39,6 +43,16 @@ def job_text(
         settings=settings.sections,
     )
     return head + "".join(f"\n{_entry(column)}" for column in inputs)
+
+
+def _privacy(epsilon: float, persons: PersonColumn | None) -> str:
+    """The `[privacy]` section, for persons if they have several rows."""
+    warning = templates.PUBLIC_KNOWLEDGE.replace(". ", ".\n# ")
+    if persons is None:
+        return templates.PRIVACY.format(epsilon=repr(epsilon), warning=warning)
+    return templates.PERSON_PRIVACY.format(
+        epsilon=repr(epsilon), warning=warning, unit=quoted(persons.name), persons=persons.persons, rows=persons.rows
+    )
 
 
 def _label_lines(label: Input, event: str | None) -> str:

@@ -36,24 +36,11 @@ def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
     """The columns without transforms, and with as many common categories as trees and a recipe can hold."""
     limit = CATEGORIES_MAX
     while True:
-        columns = tuple(_most_common(_as_written(column), limit) for column in inputs)
+        columns = tuple(_most_common(replace(column, transform=""), limit) for column in inputs)
         size = len(canonical_json([column.categories for column in columns if column.is_taken]))
         if size <= LISTED_BYTES_MAX or limit <= LISTED_MIN:
             return columns
         limit //= 2
-
-
-def _as_written(column: Input) -> Input:
-    """Neither skew nor a missing-value sentinel harms a split, so the draft doesn't guess at them."""
-    if column.kind != "numeric" or not column.missing:
-        return replace(column, transform="")
-    (sentinel,) = column.missing
-    advice = f"{sentinel} is a repeated outlier; if it means missing, add: missing = [{sentinel}]"
-    remarks = tuple(
-        advice if remark.startswith(f"{sentinel} ") else remark.replace("range in your data", "range of other values")
-        for remark in column.remarks
-    )
-    return replace(column, transform="", missing=(), remarks=remarks)
 
 
 def _most_common(column: Input, limit: int) -> Input:

@@ -149,7 +149,6 @@ def test_what_is_predicted_may_be_of_0_and_1_of_classes_or_of_numbers(table, tmp
         ("il", "the closest one is 'ill'"),
         ("words", "cannot use words as the label: probably free text"),
         ("site", "all rows have the same value"),
-        ("stage", "the label stage is missing in 5 of 200 rows; remove those rows"),
     ],
 )
 def test_what_cannot_be_predicted_is_refused_with_what_to_do(table, label, words):

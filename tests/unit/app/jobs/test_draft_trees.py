@@ -27,7 +27,7 @@ def recipe_of(text):
     return JobSpec.parse(JobFile.read(file, read_toml(text), pytest.fail).check(file).terms.recipe).recipe
 
 
-def test_a_tree_draft_keeps_values_as_they_are_and_drops_ids(tmp_path):
+def test_a_tree_draft_has_no_transforms_declares_codes_and_drops_ids(tmp_path):
     at = np.arange(300)
     path = table(
         tmp_path,
@@ -45,9 +45,10 @@ def test_a_tree_draft_keeps_values_as_they_are_and_drops_ids(tmp_path):
     recipe = recipe_of(text)
     income, level, seen, ward = recipe.columns
     assert (default[0].transform, default[1].missing) == ("signed_log", (9999,))
-    assert (income.transform, level.missing, seen.parts, ward.open) == ("none", (), ("month", "weekday"), True)
+    assert (income.transform, level.missing, seen.parts, ward.open) == ("none", (9999,), ("month", "weekday"), True)
     assert (recipe.held_out, recipe.model.early_stopping_rounds) == (True, 40)
-    assert "add: missing = [9999]\n# range of other values: 150 to 269" in text
+    assert "# 9999 probably means missing: it is in 34 rows" in text
+    assert "# range in your data: 150 to 269" in text
     assert "[aggregation]" not in text
 
 
