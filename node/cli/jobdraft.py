@@ -186,7 +186,8 @@ def _from_table(
         )
     print_notes(draft.job.notes)
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
-    print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in draft.job.inputs])
+    inputs = draft.job.inputs if epsilon is None else draft.job.private_inputs
+    print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in inputs])
     if epsilon is not None:
         print_notes([PUBLIC_KNOWLEDGE, *draft.job.unit_notes])
     elif draft.job.suits_trees:

@@ -341,7 +341,7 @@ def _spikes(column: _Histogram) -> list[float]:
         is_inside = len(others) >= QUANTITY_VALUES_MIN and others.values[0] < column.values[index] < others.values[-1]
         is_spike = is_inside and column.rows[index] >= 10 * others.rows.max() and not _has_prices(others)
         # A few typing errors may lie beyond a code.
-        is_almost_last = column.values[index] > 0 and 10 * column[index + 1 :].total <= column.rows[index]
+        is_almost_last = column.values[index] in _NINES and 10 * column[index + 1 :].total <= column.rows[index]
         if is_spike or (is_almost_last and _is_detached(column[:index], column[index : index + 1])):
             spikes.append(column.values[index])
     return spikes

@@ -101,6 +101,13 @@ class JobDraft:
         return shlex.join(words)
 
     @property
+    def private_inputs(self) -> tuple[Input, ...]:
+        """The inputs of a private job. A recipe rejects its unit as an input, so the draft offers no entry for it."""
+        unit = self.persons.name if self.persons else None
+        reason = "it identifies persons, and is the privacy unit"
+        return tuple(Input(column.name, why_not=reason) if column.name == unit else column for column in self.inputs)
+
+    @property
     def unit_notes(self) -> list[str]:
         """What the proposer of a private job must know about its privacy unit."""
         if (persons := self.persons) is None:
@@ -126,14 +133,19 @@ class JobDraft:
         if epsilon is not None:
             if self.event is not None:
                 raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
-            label, inputs = with_range(label), tuple(map(with_range, inputs))
-            inputs = tuple(_without_unit(column, self.persons) for column in inputs)
+            label, inputs = with_range(label), tuple(map(with_range, self.private_inputs))
         taken = [column for column in inputs if column.is_taken]
         if self.is_trees:
             settings = tree_settings(label)
         else:
-            is_survival, is_private = self.event is not None, epsilon is not None
-            settings = choose_settings(label, taken, self.rows, is_survival=is_survival, is_private=is_private)
+            settings = choose_settings(
+                label,
+                taken,
+                self.rows,
+                is_survival=self.event is not None,
+                is_private=epsilon is not None,
+                persons=self.persons.persons if self.persons else None,
+            )
         return job_text(
             label,
             inputs,
@@ -147,12 +159,6 @@ class JobDraft:
             persons=self.persons,
             options=self.options,
         )
-
-
-def _without_unit(column: Input, persons: PersonColumn | None) -> Input:
-    """A recipe rejects its privacy unit as an input, so the draft offers no entry for it."""
-    is_unit = persons is not None and column.name == persons.name
-    return Input(column.name, why_not="it identifies persons, and is the privacy unit") if is_unit else column
 
 
 def require_trees_apply(*, event: str | None = None, epsilon: float | None = None) -> None:

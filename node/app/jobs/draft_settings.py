@@ -22,6 +22,9 @@ EPOCHS_MAX: Final = 5
 LEARNING_RATE: Final = {"classification": 0.01, "regression": 0.005}
 DECAY_EPOCHS: Final = {"classification": 2, "regression": 40}
 """The weight decay makes AdamW average its updates over this many epochs (Wang and Aitchison 2024)."""
+PRIVATE_RATE: Final = {"classification": 0.4, "regression": 0.05}
+FEW_PERSONS: Final = {50: 0.1, 200: 0.25}
+"""Below these numbers of persons, the learning rate shrinks by these factors, because each step is mostly noise."""
 BINS_MAX: Final = 32
 ROWS_PER_BIN_MIN: Final = 50
 TAIL_ROWS_MIN: Final = 8_000
@@ -44,12 +47,22 @@ class Settings:
 
 
 def choose_settings(
-    label: Input, inputs: Sequence[Input], rows: int | None, *, is_survival: bool, is_private: bool
+    label: Input,
+    inputs: Sequence[Input],
+    rows: int | None,
+    *,
+    is_survival: bool,
+    is_private: bool,
+    persons: int | None = None,
 ) -> Settings:
-    """The settings for predicting `label` from the included `inputs`. `rows` is None for a schema."""
+    """The settings for predicting `label` from the included `inputs`. `rows` is None for a schema.
+
+    `persons` is their number, if they have several rows each.
+    """
     task = "regression" if label.kind == "numeric" else "classification"
     if is_private:
-        return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=0.05 if task == "regression" else 0.4))
+        factor = min((factor for limit, factor in FEW_PERSONS.items() if persons and persons < limit), default=1)
+        return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=_rounded(PRIVATE_RATE[task] * factor)))
     if is_survival:
         return Settings(20, templates.PATIENCE, templates.COX)
     if rows is None or rows <= LINEAR_ROWS_MAX[task]:

@@ -89,8 +89,8 @@ PERSON_PRIVACY = """\
 # {warning}
 unit = {unit}    # epsilon covers all rows with the same id; your data has {persons:,} persons in {rows:,} rows
 epsilon = {epsilon}    # smaller values add more noise
-delta = 1e-5    # keep it well below 1 / persons
-max_grad_norm = 1.0    # each person's mean gradient is clipped to this norm
+delta = 1e-{digits}    # keep it well below 1 / persons
+max_grad_norm = 2.0    # each person's mean gradient is clipped to this norm
 """
 PUBLIC_KNOWLEDGE = (
     "The ranges, categories and missing-value codes are published without noise, so they must be public knowledge. "

@@ -51,7 +51,12 @@ def _privacy(epsilon: float, persons: PersonColumn | None) -> str:
     if persons is None:
         return templates.PRIVACY.format(epsilon=repr(epsilon), warning=warning)
     return templates.PERSON_PRIVACY.format(
-        epsilon=repr(epsilon), warning=warning, unit=quoted(persons.name), persons=persons.persons, rows=persons.rows
+        epsilon=repr(epsilon),
+        warning=warning,
+        digits=max(5, len(str(persons.persons)) + 1),
+        unit=quoted(persons.name),
+        persons=persons.persons,
+        rows=persons.rows,
     )
 
 

@@ -108,6 +108,13 @@ def test_a_repeating_id_is_the_privacy_unit_and_never_an_input(tmp_path, name):
         assert [column["name"] for column in job["recipe"]["columns"]] == ["site_id", "age"]
 
 
+@pytest.mark.parametrize(("persons", "rate"), [(30, 0.04), (100, 0.1), (250, 0.4)])
+def test_few_persons_get_a_smaller_learning_rate(tmp_path, persons, rate):
+    draft = draft_from_rows(table(tmp_path, patient_id=AT % persons, age=AGES, y=AT % 7 % 2), "y")
+
+    assert toml_of(draft, epsilon=4)["recipe"]["training"]["learning_rate"] == rate
+
+
 def test_unique_ids_keep_row_level_privacy(tmp_path):
     draft = draft_from_rows(table(tmp_path, patient_id=AT, age=AGES, y=AT % 7 % 2), "y")
 
