@@ -21,7 +21,7 @@ class Statistics:
     """Canonical JSON: the coarse distribution of each numeric column, and the categories. Small groups are
     suppressed."""
     rows: int
-    """The number of this member's training rows."""
+    """The number of this member's training rows or, if the job has a privacy unit, of its persons."""
     notes: tuple[str, ...] = ()
     """Local only: warnings that affect the model, such as rows with unknown categories."""
     reading: tuple[str, ...] = ()

@@ -97,7 +97,7 @@ def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Ha
         # The same bytes as in other jobs that split by this column or function, so that they hold out the same persons.
         prefix = _SEPARATOR if rows.examples is None else ""
         hashes = [_hash((prefix + id_).encode(), split_key) for id_ in persons.dictionary.to_pylist()]
-        return np.array(hashes, np.uint64)[persons.indices.to_numpy()]
+        return np.array(hashes, np.uint64)[np.asarray(persons.indices, np.int64)]
     if rows.examples is not None:
         return np.array([_hash(group, split_key) for group in rows.examples.group_ids()], np.uint64)
     return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None, rows)

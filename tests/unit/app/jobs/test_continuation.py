@@ -71,8 +71,9 @@ def test_a_continued_job_corrects_the_direction_of_its_metric(data):
     assert JobSpec.parse(terms.recipe).recipe.metric.direction == "minimize"
 
 
-def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data):
-    private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3}}
+@pytest.mark.parametrize("unit", [None, "patient_id"])
+def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(data, unit):
+    private = json.loads(recipe({"kind": "logistic"})) | {"privacy": {"epsilon": 4.0, "rounds": 3, "unit": unit}}
     private["columns"][0]["range"] = [0, 100]
     declared = JobSpec.parse(json.dumps(private).encode()).recipe
     preprocessing, parameters = prepare_from(declared, combine(declared, {}), b"")
@@ -81,7 +82,7 @@ def test_a_continued_private_job_spreads_the_same_epsilon_over_its_own_rounds(da
     terms = terms_after(model, 1, data, recipe=private)
 
     privacy = JobSpec.parse(terms.recipe).recipe.privacy
-    assert (privacy.epsilon, privacy.rounds, terms.rounds) == (4, 10, 10)
+    assert (privacy.epsilon, privacy.unit, privacy.rounds, terms.rounds) == (4, unit, 10, 10)
 
 
 def test_a_model_with_another_recipe_is_not_continued(data):
