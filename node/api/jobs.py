@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Literal
 from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
+from node.api.local_data import file_or_data_set
 from node.api.outputs import delete_outputs, list_outputs, require_unused
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
@@ -124,7 +125,7 @@ class Jobs:
         """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
 
         Args:
-            table: The table from which to infer the columns.
+            table: The file, or the name of a data set in the vault, from which to infer the columns.
             label: The column to predict.
             event: For a Cox survival model, the column that is 1 (event) or 0 (censored). `label` is then the time.
             model: `"trees"` for gradient-boosted trees. Default: a linear model or an MLP, by the table's size.
@@ -147,13 +148,18 @@ class Jobs:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
             return Draft(source, draft_from_schema(source, columns, label, event, is_trees=is_trees))
-        path = Path(table)
-        size = await run_in_thread(lambda: path.stat().st_size)
-        drafted = await run_in_thread(
-            lambda: draft_from_rows(
-                path, label, event=event, is_trees=is_trees, read_as=hints, progress=lambda done: progress(done, size)
+        async with file_or_data_set(self._session, table) as path:
+            size = await run_in_thread(lambda: path.stat().st_size)
+            drafted = await run_in_thread(
+                lambda: draft_from_rows(
+                    path,
+                    label,
+                    event=event,
+                    is_trees=is_trees,
+                    read_as=hints,
+                    progress=lambda done: progress(done, size),
+                )
             )
-        )
         progress(size, size)
         return Draft(path.name, drafted)
 
@@ -173,7 +179,8 @@ class Jobs:
 
         Args:
             file: The job file.
-            data: The training data. About a quarter is held out for evaluation, by group or time if the job says so.
+            data: The training data: a path, or the name of a table in the vault. About a quarter is held out for
+                evaluation, by group or time if the job says so.
             rounds: Overrides the file's number of rounds.
             outputs: A new or empty folder in which to keep the files that a program writes.
             missing: As in `approve`. A suspected code that is not declared gives a note.
@@ -185,7 +192,7 @@ class Jobs:
         from node.learning.evaluation.dry_run import try_job
         from node.learning.worker import one_shot
 
-        file, data, session = Path(file), Path(data), self._session
+        file, session = Path(file), self._session
         job = JobFile.read(file, warn=session.say, rounds=rounds)
         terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
         hints = (*read_as, *code_hints(missing, real))
@@ -199,12 +206,13 @@ class Jobs:
         if kept is not None:
             await run_in_thread(lambda: require_unused(kept))
         learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept)
-        if job.is_trees or (JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto"):
-            trial = await run_in_thread(lambda: try_job(terms.recipe, data, job.rounds, show, limit, hints))
-        else:
-            trial = await run_in_thread(
-                lambda: one_shot.try_program(learner, terms.recipe, data, terms.rounds, show, limit, hints)
-            )
+        async with file_or_data_set(session, data) as path:
+            if job.is_trees or (JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto"):
+                trial = await run_in_thread(lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints))
+            else:
+                trial = await run_in_thread(
+                    lambda: one_shot.try_program(learner, terms.recipe, path, terms.rounds, show, limit, hints)
+                )
         wanted = (job.aggregation.secure or "auto") if job.is_trees else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
         return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_org
+from node.api.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
 from node.app.formats.schemafile import draft_text, read_schema_file
@@ -53,12 +54,10 @@ class Schemas:
     async def draft(
         self, table: Path | str, *, name: str = "", read_as: Sequence[str] = (), progress: Progress = no_progress
     ) -> Draft:
-        """Infer a schema from a table, without publishing it. `name` defaults to the file's stem."""
+        """Infer a schema from a file or a data set in the vault, without publishing it. `name` defaults to its stem."""
         from node.tables import draft_columns, file_source, open_rows, parse_read_as
 
-        path = Path(table)
-
-        def run_draft() -> Draft:
+        def run_draft(path: Path) -> Draft:
             size = path.stat().st_size
             rows = open_rows(file_source(path), read_as=parse_read_as(read_as))
             for note in rows.notes:
@@ -67,7 +66,8 @@ class Schemas:
             progress(size, size)
             return Draft(draft_text(path.name, columns, name or path.stem.lower()), tuple(columns))
 
-        return await run_in_thread(run_draft)
+        async with file_or_data_set(self._session, table) as path:
+            return await run_in_thread(lambda: run_draft(path))
 
     async def register(self, file: Path | str) -> Outcome:
         """Publish a schema file on the ledger. Reusing a name adds a version."""

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,7 @@ from node.api.session import Progress, Session, run_in_thread
 from node.app.folder.approved_data import OPEN_BYTES_MAX
 from node.app.folder.databases import read_database
 from node.app.folder.settings import Folder
+from node.base.errors import ExplainedError
 from node.edge.databases import Cancellation
 from node.edge.storage import make_private_folder
 from node.edge.vault import Column, Stream, Vault, Version
@@ -18,6 +20,8 @@ from node.edge.vault import Column, Stream, Vault, Version
 if TYPE_CHECKING:
     # Imported lazily: loads pyarrow, which the daemon and most commands don't need.
     from node.edge.databases.snapshot import Snapshot
+
+STOP_TIMEOUT_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -51,12 +55,16 @@ async def run_query(session: Session, source: str, query: str, progress: Progres
     database, folder = read_database(session.folder, session.settings, source), Folder(session.folder).vault
     make_private_folder(folder)
     cancellation = Cancellation()
+    running = asyncio.create_task(
+        run_in_thread(lambda: take_snapshot(database, query, folder, lambda rows: progress(rows, 0), cancellation))
+    )
     try:
-        snapshot = await run_in_thread(
-            lambda: take_snapshot(database, query, folder, lambda rows: progress(rows, 0), cancellation)
-        )
+        snapshot = await asyncio.shield(running)
     except asyncio.CancelledError:
         await run_in_thread(cancellation.cancel)
+        # Python may abort if it exits while a thread is in pyarrow.
+        with suppress(ExplainedError, OSError):
+            (await asyncio.wait_for(running, STOP_TIMEOUT_S)).file.close()
         raise
     progress(snapshot.rows, snapshot.rows)
     return snapshot

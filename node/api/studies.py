@@ -14,6 +14,7 @@ from node.analytics.data.choices import parse_choices
 from node.analytics.spec.query import Kind
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
+from node.api.local_data import file_or_data_set
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, latest_versions, plan_of, short
@@ -91,7 +92,8 @@ class Studies:
         """Draft a study without publishing it. Works without the daemon.
 
         Args:
-            table: The rows from which to infer the columns, their missing codes and the cohorts.
+            table: The file, or the name of a data set in the vault, from which to infer the columns, their missing
+                codes and the cohorts.
             name: The name that other members see.
             owners: The members with data. Defaults to all.
             analysts: The members that may query. Defaults to the proposer.
@@ -103,8 +105,9 @@ class Studies:
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
-        path = self._session.find_file(Path(table))
-        draft = await run_in_thread(lambda: draft_plan(file_source(path), parse_read_as(read_as)))
+        async with file_or_data_set(self._session, table) as named:
+            path = self._session.find_file(named)
+            draft = await run_in_thread(lambda: draft_plan(file_source(path), parse_read_as(read_as)))
         study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
         return StudyDraft(study_text(study, draft), draft.notes)
 

@@ -24,4 +24,7 @@ async def run_in_thread(work: Callable[[], T]) -> T:
             done.set_exception(error)
 
     threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
-    return await asyncio.shield(asyncio.wrap_future(done))
+    result = asyncio.wrap_future(done)
+    # If the caller is cancelled, nobody awaits the work's error, and asyncio would print its traceback.
+    result.add_done_callback(lambda finished: finished.cancelled() or finished.exception())
+    return await asyncio.shield(result)

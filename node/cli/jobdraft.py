@@ -61,7 +61,8 @@ def new(
         str | None, typer.Option(help="The column to predict: binary (0 and 1), categorical or numeric.")
     ] = None,
     table: Annotated[
-        str | None, typer.Argument(help="Your data: a CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file.")
+        str | None,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
     ] = None,
     arguments: ScriptArguments = None,
     event: Annotated[

@@ -47,7 +47,7 @@ NOT_EVALUATED = "Nothing was evaluated, because there is no validation data. A j
 def check(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The job file (TOML or JSON).")],
-    data: Annotated[Path, typer.Option(help="The file or folder to train on.")],
+    data: Annotated[Path, typer.Option(help="The file or folder to train on, or a data set in your vault.")],
     rounds: Annotated[
         int | None, typer.Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the file's `rounds`.")
     ] = None,

@@ -1,13 +1,11 @@
 """`lepton schema`: draft, register and inspect table schemas."""
 
-import asyncio
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from node.api import Member
 from node.app.formats.schemafile import RARE_ROWS, rare_categories, read_schema_file
 from node.cli.common import (
     CommandError,
@@ -16,7 +14,6 @@ from node.cli.common import (
     call_member,
     console,
     print_json,
-    print_note,
     print_table,
     print_truncation_hint,
     publish,
@@ -37,9 +34,10 @@ commands = typer.Typer(
 
 @commands.command()
 def new(
+    context: typer.Context,
     table: Annotated[
         Path,
-        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file to infer the schema from."),
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
     ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The schema file to write.")] = Path("schema.toml"),
     name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
@@ -54,8 +52,9 @@ def new(
     if out.exists():
         raise CommandError(f"{out} already exists; choose another file with --out")
     with byte_bar("reading") as bar:
-        draft = asyncio.run(
-            Member(Path(), say=print_note).schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar)
+        draft = call_member(
+            context.obj,
+            lambda member: member.schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar),
         )
     columns = draft.columns
     write_out(out, draft.text, private=True)

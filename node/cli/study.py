@@ -47,7 +47,8 @@ def _repeated(metavar: str, help: str) -> Any:
 def new(
     context: typer.Context,
     table: Annotated[
-        Path, typer.Argument(help="Your data: a CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file.")
+        Path,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
     ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The study file to write.")] = Path("study.toml"),
     name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",

@@ -26,6 +26,7 @@ from tests.tools.bench.regression import measure_far_apart, measure_large, measu
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
+from tests.tools.bench.sources import measure_sources
 from tests.tools.bench.state import measure_state
 from tests.tools.bench.syncs import measure_syncs
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
@@ -34,6 +35,7 @@ from tests.tools.bench.training import measure_round_and_epoch, measure_training
 from tests.tools.bench.trees import TABLE, measure_job, measure_speed, measure_tree_memory
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
+from tests.tools.postgres import NOT_INSTALLED, programs
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +61,12 @@ class Benchmark:
     """Takes so long that it runs only when it is named."""
     needs_sandbox: bool = False
     needs_namespaces: bool = False
+    needs_postgresql: bool = False
 
     def why_skipped(self) -> str | None:
         """Why this machine cannot measure the part; None if it can."""
+        if self.needs_postgresql and programs() is None:
+            return NOT_INSTALLED
         if self.needs_namespaces:
             return why_unavailable()
         reason = why_not() if self.needs_sandbox else None
@@ -201,6 +206,13 @@ PARTS: Mapping[str, Benchmark] = {
         lambda place: measure_tables(place.root, LARGE_MB),
         seconds_max=900,
         on_request=True,
+    ),
+    "sources": Benchmark(
+        ("snapshot_over_copy", "snapshot_memory_growth"),
+        lambda place: measure_sources(place.root),
+        seconds_max=900,
+        on_request=True,
+        needs_postgresql=True,
     ),
     "jobcheck": Benchmark(
         ("job_check_mb",), lambda place: measure_job_check(place.root), seconds_max=900, on_request=True

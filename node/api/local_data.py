@@ -1,0 +1,34 @@
+"""Lets commands that read a file also read one of the member's own data sets, without extracting it to disk."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from pathlib import Path
+
+from node.api.session import Session, run_in_thread
+from node.app.folder.settings import Folder
+
+
+@asynccontextmanager
+async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[Path]:
+    """Yield `data` as a path. If only the vault has that name, yield its latest version, decrypted to memory.
+
+    Raises `LearnerError` if that version is not a table or is too large.
+    """
+    path = Path(data)
+    if not _names_data_set(Folder(session.folder), path):
+        yield path
+        return
+    # Imported lazily: loads the vault.
+    from node.app.folder.approved_data import SelectedDataSet, decrypted
+
+    vault = await session.vault()
+    latest = vault.records.version(path.name)
+    with ExitStack() as stack:
+        rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
+        yield await run_in_thread(lambda: stack.enter_context(rows))
+
+
+def _names_data_set(folder: Folder, path: Path) -> bool:
+    """Decided without opening the vault, so that a mistyped path doesn't ask for the passphrase."""
+    return len(path.parts) == 1 and not os.path.exists(path) and os.path.isdir(folder.vault / "sets" / path)
