@@ -1,5 +1,6 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
+import re
 import shlex
 import time
 from collections.abc import Callable, Sequence
@@ -261,14 +262,14 @@ class Data:
 
         Args:
             source: The name of a `[sources.NAME]` table in node.toml.
-            query: One SELECT statement as a string, or the `Path` of a file with one.
+            query: One SELECT statement as a string, or a file with one: a `Path`, or a name that ends in .sql.
             progress: Counts rows, not bytes. The total is 0 until the last row has arrived.
 
         Raises:
             DatabaseError: The connection or the query failed, or there are no rows. Nothing is added.
             DoesNotFit: The rows don't match `schema`.
         """
-        text = read_query_file(query) if isinstance(query, Path) else query
+        text = query if isinstance(query, str) and not re.fullmatch(r".*\.sql", query) else read_query_file(Path(query))
         new = await self._describe(name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
         snapshot = await run_query(self._session, source, text, progress)

@@ -17,6 +17,7 @@ from node.app.folder.vaults import open_vault
 from node.base.environment import child_environment
 from node.base.errors import EXPLAINED
 from node.cli.main import lepton as application
+from node.edge.vault import DuplicateVersion
 from node.edge.vault.records import to_bytes
 from node.programs.sandbox import confine, why_not
 from tests.tools.postgres import USER
@@ -38,6 +39,14 @@ CREATE TABLE patients AS SELECT
 FROM generate_series(1, 400) n
 """
 QUERY = f"SELECT * FROM patients AS {MARKER} ORDER BY patient_id;"
+SCHEMA = """
+name = "labs"
+column = [
+    { name = "id", type = "integer" },
+    { name = "value", type = "number" },
+    { name = "flag", type = "boolean", required = false },
+]
+"""
 
 
 class Network:
@@ -180,7 +189,7 @@ def test_refresh(net, tools, tmp_path):
     net.postgres.execute(
         "CREATE TABLE labs AS SELECT n AS id, 1.5::numeric(3, 1) AS value FROM generate_series(1, 3) n"
     )
-    (tmp_path / "labs.toml").write_text('name = "labs"\n[[column]]\nname = "id"\ntype = "integer"\n')
+    (tmp_path / "labs.toml").write_text(SCHEMA)
     net.json("schema", "register", tmp_path / "labs.toml", "--yes")
     adding = net.adding("labs", "SELECT * FROM labs ORDER BY id")
     net.json(*adding, "--replicas", 1, "--place", tmp_path / "chunks", "--schema", "east/labs")
@@ -215,7 +224,10 @@ def test_refresh(net, tools, tmp_path):
     assert len(list((net.east / "vault/sets/labs").glob("*.origin"))) == 2
     net.run("data", "restore", "labs")
     assert "has no stored query" in net.error(*refresh)
-    assert "same data as version 3" in net.error(*adding)
+    with lepton.connect(net.east, say=lambda note: None) as member:
+        for query in (adding[5], "SELECT id, value FROM labs ORDER BY id"):
+            with pytest.raises(DuplicateVersion, match="same data as version 3"):
+                member.data.add_query("warehouse", query, "labs", label="Labs", purpose="research")
     assert net.json(*refresh)["changed"] is False
 
 
