@@ -1,15 +1,18 @@
 """Person-level budgets and egress limits on in-process members, against a proposer that doesn't cooperate."""
 
+import asyncio
 import json
 from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from typer.testing import CliRunner
 
 from node.api import DaemonRefused, InvalidArgument
 from node.app.folder.approved_data import ApprovedRows
 from node.app.formats.jobfile import JobFileError, JobProposal
 from node.base.types import ZERO_DIGEST, OrgId
+from node.cli.main import lepton
 from node.edge.telemetry import SystemClock
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts.contract import view
@@ -92,6 +95,23 @@ async def test_a_person_level_job_is_charged_trained_and_audited(tmp_path):
         ]
         continued = await owner.jobs.continue_from(id_)
         assert job_of(cluster, continued.id).privacy_unit == ID
+
+
+async def test_the_commands_set_and_show_the_unit(tmp_path):
+    async with Cluster(1, network="memory") as cluster:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+
+        async def run(*words):
+            command = ["--dir", str(cluster[M1].folder.root), "privacy", *words]
+            return await asyncio.to_thread(CliRunner().invoke, lepton, command)
+
+        done = await run("budget", "visits", "--epsilon", "8", "--unit", ID, "--yes")
+        removal = await run("budget", "visits", "--remove", "--unit", ID, "--yes")
+        shown = await run("show", "visits")
+
+    assert f"to ε = 8 per person ({ID})." in done.stdout
+    assert "specify either" in str(removal.exception)
+    assert f"{DATA}: budget ε = 8 at δ = 1e-05 per person ({ID})" in shown.stdout
 
 
 async def test_the_owner_is_told_why_a_unit_is_rejected(tmp_path):
