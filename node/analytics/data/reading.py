@@ -17,7 +17,6 @@ from numpy.typing import NDArray
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
-    is_code,
     is_marker,
     match_levels,
     number_text,
@@ -37,6 +36,7 @@ from node.tables import (
     column_names,
     describe_codes,
     find_missing_codes,
+    is_customary_code,
     open_rows,
     plain,
     typed,
@@ -279,7 +279,7 @@ def means_missing(text: str, column: CategoricalColumn) -> bool:
     number = as_number(text)
     if number is None:
         return is_marker(text)
-    return is_code(text) and (
+    return is_customary_code(number) and (
         number < 0 or not {as_number(level) for level in column.levels} & {number - 1, number + 1}
     )
 

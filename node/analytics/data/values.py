@@ -1,4 +1,4 @@
-"""Interprets single values: the spellings of a level, the order of levels, missing codes and resolutions."""
+"""Interprets single values: the spellings of a level, the order of levels, missing-value markers and resolutions."""
 
 import re
 import unicodedata
@@ -20,11 +20,8 @@ GRID_TOLERANCE = 1e-12
 GRID_STEPS_MAX = 2.0**52
 DIGIT_LEVELS_MAX = 6
 """A column of single digits with more values is a count."""
-OTHER_ROWS_MIN = 20
-"""The fewest other values from which a missing code can stand out."""
 
 _NUMBER_CHARACTERS_MAX = 100
-_CODE = re.compile(r"0|-[1-9]|-?(9+|9+[78]|88+|77+)(\.9+)?")
 
 
 def spelling_key(text: str) -> str:
@@ -100,9 +97,3 @@ def resolution_of(numbers: NDArray[np.float64]) -> float | None:
 def is_marker(text: str) -> bool:
     """Whether a text marks a missing value even among categories. "None" is a usual level, and ND is North Dakota."""
     return text in ("NA", "NaN", "nan") or (is_na(text) and not text.isalpha())
-
-
-def is_code(text: str) -> bool:
-    """Whether a number is a customary missing code, such as 0, -9 or 999."""
-    number = as_number(text)
-    return number is not None and _CODE.fullmatch(number_text(number)) is not None
