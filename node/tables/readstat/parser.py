@@ -64,6 +64,8 @@ class StatisticalFile:
             self._data_start = file.tell()
             if not metadata.column_names or None in metadata.column_names:
                 raise ValueError("it has no variables")
+            if source.kind in ("dta", "sas7bdat") and metadata.number_rows is None:
+                raise ValueError("its row count is invalid")
             if source.kind == "dta":
                 _require_end_tag(file)
         self.variables = tuple(map(self._variable, metadata.column_names))
@@ -170,7 +172,7 @@ class StatisticalFile:
             raise TableError(
                 f"{source.name} is damaged, or has long text (strL) that is not UTF-8: export it again as Unicode"
             ) from error
-        except (*self._errors, ValueError, OverflowError, IndexError, struct.error) as error:
+        except (*self._errors, ValueError, TypeError, OverflowError, IndexError, struct.error) as error:
             raise TableError(
                 f"{source.name} is damaged, or not in {STATISTICAL_KINDS[source.kind]} format ({error}): "
                 "copy or export it again"

@@ -3,7 +3,10 @@
 import secrets
 from contextlib import nullcontext
 
+import polars as pl
+import pyreadstat
 import pytest
+from openpyxl import Workbook
 
 from node.app.folder.approved_data import SelectedDataSet, decrypted
 from node.app.folder.data_import import Readable, readable_rows
@@ -13,6 +16,7 @@ from node.base.types import OrgId
 from node.edge.storage import KeyName, held_key
 from node.ml.ports import LearnerError
 from node.operator import DaemonRefused
+from node.tables import TableSource, as_text, file_source, open_rows
 
 ROWS = "age,ill\n61,1\n"
 
@@ -82,6 +86,29 @@ def test_a_table_that_lies_elsewhere_is_encrypted_into_the_vault_once(member, is
     with member.vault.open(version) as rows:
         assert rows.read().decode() == ROWS
     assert ["lepton data remove rows-" in line for line in member.said] == [True]
+
+
+@pytest.mark.parametrize("suffix", ["xlsx", "sav", "zsav", "dta", "sas7bdat", "xpt"])
+def test_binary_tables_are_read_from_the_vault_without_a_plain_copy(member, suffix):
+    path, frame = member.desk / f"rows.{suffix}", pl.DataFrame({"age": [61], "ill": [1]})
+    if suffix == "xlsx":
+        book = Workbook()
+        for row in (frame.columns, *frame.rows()):
+            book.active.append(row)
+        book.save(path)
+    elif suffix == "zsav":
+        pyreadstat.write_sav(frame, path, compress=True)
+    else:
+        getattr(pyreadstat, f"write_{suffix.replace('xpt', 'xport')}")(frame, path)
+
+    with member.opened(path.name, is_opaque=False) as decrypted_path:
+        (version,) = member.vault.look()[0]
+        in_vault = TableSource("rows", version.kind, version.plain_bytes, lambda: member.vault.open(version))
+        for source in (file_source(decrypted_path), in_vault):
+            (batch,) = open_rows(source).batches
+            assert [as_text(cells).to_pylist() for cells in batch.cells.columns] == [["61"], ["1"]]
+
+    assert member.kept == ([], [version.data])
 
 
 def test_what_the_vault_does_not_take_is_copied_for_its_owner_alone(member):

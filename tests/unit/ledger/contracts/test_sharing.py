@@ -101,6 +101,14 @@ def test_descriptions_that_nobody_should_be_shown(description: Description) -> N
     made.call("ada", "register", Register("rows", FIRST, DESCRIBED))
 
 
+@pytest.mark.parametrize("kind", ["sav", "dta", "sas7bdat", "xpt"])
+def test_statistical_formats_need_protocol_3(kind: str) -> None:
+    call = Register("rows", FIRST, replace(DESCRIBED, kind=kind))
+
+    assert ContractBench(SHARING, ("ada",), protocol=2).refused("ada", "register", call) == "bad-description"
+    ContractBench(SHARING, ("ada",), protocol=3).call("ada", "register", call)
+
+
 def test_authorize() -> None:
     made = bench()
     id_, events = made.call(*AUTHORIZED)

@@ -1,0 +1,108 @@
+"""Commands give the same output for an SPSS, Stata or SAS file as for its CSV export."""
+
+import json
+import tomllib
+from datetime import date, timedelta
+from pathlib import Path
+
+import numpy as np
+import polars as pl
+import pyreadstat
+import pytest
+from typer.testing import CliRunner
+
+from node.app.formats.schemafile import read_schema_file
+from node.cli.main import lepton
+
+pytestmark = pytest.mark.slow
+
+LABELS = {"sex": {1: "male", 2: "female"}, "died": {0: "Survived", 1: "Died"}}
+MEANINGS = {"age": 'Age in "years"\x1b', "sex": "Sex at birth"}
+
+
+@pytest.fixture(autouse=True)
+def files(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    random = np.random.default_rng(1)
+    age = random.integers(30, 90, 300)
+    codes = pl.DataFrame(
+        {
+            "age": [None if row % 20 == 0 else int(years) for row, years in enumerate(age)],
+            "sex": random.integers(1, 3, 300),
+            "dose": random.normal(5, 1, 300).round(2),
+            "seen": [date(2020, 1, 1) + timedelta(int(days)) for days in random.integers(0, 700, 300)],
+            "days": random.integers(1, 200, 300),
+            "died": (age + random.normal(0, 15, 300) > 65).astype(int),
+        }
+    )
+    labelled = codes.with_columns(pl.col(name).replace_strict(labels) for name, labels in LABELS.items())
+    codes.write_csv("codes.csv")
+    labelled.write_csv("rows.csv")
+    options = {"variable_value_labels": LABELS, "column_labels": MEANINGS}
+    coded_age = codes.with_columns(pl.col("age").fill_null(999))
+    pyreadstat.write_sav(coded_age, "rows.sav", missing_ranges={"age": [999]}, row_compress=True, **options)
+    pyreadstat.write_dta(codes, "rows.dta", **options)
+    pyreadstat.write_sas7bdat(labelled, "rows.sas7bdat", column_labels=MEANINGS)
+    pyreadstat.write_xport(labelled, "rows.xpt", column_labels=MEANINGS)
+
+
+def run(*words):
+    done = CliRunner().invoke(lepton, words)
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.stdout
+
+
+def drafted(table, *options):
+    Path("job.toml").unlink(missing_ok=True)
+    run("job", "new", table, "--name", "trial", "--out", "job.toml", *options)
+    return tomllib.loads(Path("job.toml").read_text())
+
+
+def trained(table):
+    trial = json.loads(run("job", "check", "job.toml", "--data", table, "--rounds", "2", "--json"))
+    return {key: value for key, value in trial.items() if key not in ("notes", "round_s")}
+
+
+def test_job_and_result_equal_those_of_the_csv():
+    job, result = drafted("rows.csv", "--label", "died"), trained("rows.csv")
+
+    for table in ("rows.sav", "rows.dta", "rows.sas7bdat", "rows.xpt"):
+        assert drafted(table, "--label", "died") == job
+        assert trained(table) == result
+
+
+def test_labelled_file_takes_part_in_a_job_with_codes():
+    job = drafted("codes.csv", "--label", "died")
+
+    assert trained("rows.sav") == trained("codes.csv")
+    assert drafted("rows.dta", "--label", "died", "--read-as", "codes") == job
+
+
+def test_labelled_event_in_a_survival_job():
+    job = drafted("rows.sav", "--label", "days", "--event", "died")
+    pl.read_csv("rows.csv").with_columns(pl.read_csv("codes.csv")["died"]).write_csv("events.csv")
+
+    assert drafted("events.csv", "--label", "days", "--event", "died") == job
+    # The validation split hashes each row's text, which has the event's label in only one of the files.
+    Path("job.toml").write_text(Path("job.toml").read_text().replace("held_out = true", "held_out = false"))
+    assert trained("rows.dta") == trained("events.csv")
+
+
+@pytest.mark.parametrize(
+    "query", [("glm", "died ~ age + dose", "--family", "binomial"), ("cox", "Surv(days, died) ~ age")]
+)
+def test_code_1_stays_the_event_although_its_label_sorts_first(query):
+    fits = [json.loads(run("stats", *query, "--data", table, "--json")) for table in ("rows.sav", "codes.csv")]
+
+    assert fits[0]["terms"] == fits[1]["terms"]
+
+
+@pytest.mark.parametrize("table", ["rows.sav", "rows.dta", "rows.sas7bdat", "rows.xpt"])
+def test_schema_draft_has_variable_labels_and_conversion_equals_the_csv(table):
+    run("schema", "new", table, "--out", "schema.toml")
+    run("data", "check", table, "--schema", "schema.toml")
+    run("data", "convert", table, "--out", "out.csv")
+
+    meanings = [column.meaning for column in read_schema_file(Path("schema.toml")).columns]
+    assert meanings == ['Age in "years"', "Sex at birth", "", "", "", ""]
+    assert pl.read_csv("out.csv").equals(pl.read_csv("rows.csv"))
