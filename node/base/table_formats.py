@@ -21,3 +21,8 @@ TABLE_KINDS: Mapping[str, str] = {
 """`csv` covers delimited text with any separator."""
 STATISTICAL_KINDS: Mapping[str, str] = {"sav": "SPSS", "dta": "Stata", "sas7bdat": "SAS", "xpt": "SAS transport"}
 """The kinds that statistical packages write, with the names of their formats. Lepton only reads them."""
+
+
+def writable_suffix(suffix: str) -> str:
+    """The extension for a part of a table with this extension."""
+    return ".csv" if TABLE_KINDS.get(suffix.lower()) in STATISTICAL_KINDS else suffix

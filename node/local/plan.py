@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from node.app.folder.data_links import link_folder
 from node.app.formats.jobfile import JobFile, read_job_file, with_program
 from node.app.formats.program_table import ProgramTable
-from node.base.table_formats import TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
 from node.learning.data.split import deal, split, write_table
@@ -225,7 +225,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
             if parts > 1:
                 raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
             continue
-        table = read_table(scenario.folder / file, scenario.read_as.get(file, ()))
+        table = read_table(scenario.folder / file, scenario.read_as.get(file, ()), scenario.spec.recipe)
         inputs = [column.name for column in scenario.spec.recipe.columns]
         columns = list(dict.fromkeys(filter(None, [scenario.label, scenario.stratum, *inputs])))
         renames = match_names(columns, table.column_names)
@@ -242,7 +242,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         train, held_out = _split(partitions[file].pop(0), seed)
         if not len(held_out):
             raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
-        suffix = Path(file).suffix
+        suffix = writable_suffix(Path(file).suffix)
         paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)

@@ -8,7 +8,7 @@ import pytest
 
 from node.api import InvalidArgument
 from node.api.session import Session
-from node.testing import Cluster
+from node.testing.cluster import Cluster
 from tests.tools.sharing import client
 
 

@@ -27,7 +27,7 @@ from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
 from node.app.tasks.model_programs import model_source, wrapper
 from node.base.errors import ExplainedError, describe_errors
-from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
 from node.engine.tasks import Inputs, TaskStore
@@ -306,9 +306,8 @@ def _parts(path: Path, task_file: TaskFile, folder: Path) -> Iterator[Path]:
     rows = open_rows(file_source(table))
     batches = [batch.cells for batch in rows.batches]
     whole = pa.Table.from_batches(batches) if batches else pa.table({})
-    suffix = ".csv" if TABLE_KINDS.get(table.suffix.lower()) in STATISTICAL_KINDS else table.suffix
     for number, start in enumerate(range(0, len(whole), int(digits))):
-        piece = folder / f"{table.stem}-{number:05}{suffix}"
+        piece = folder / f"{table.stem}-{number:05}{writable_suffix(table.suffix)}"
         with open_writer(piece, escape=False) as writer:
             for batch in whole.slice(start, int(digits)).to_batches():
                 writer.write(batch)

@@ -160,6 +160,18 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
 def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:
     """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
     required = [column.name for column in recipe.columns] + (label_columns(recipe) if labelled else [])
+    opened = _open(path, read_as, columns=required, texts=_listed_values(recipe), only=True)
+    missing_columns = [name for name in required if name not in opened.names]
+    if missing_columns:
+        noun = "column" if len(missing_columns) == 1 else "columns"
+        raise LearnerError(
+            f"{path.name} is missing the {noun} {_format_names(missing_columns)}, which the recipe requires."
+        )
+    return opened
+
+
+def _listed_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:
+    """The values that the recipe lists for each categorical column."""
     categorical = {
         column.name: (*column.categories, *column.missing)
         for column in recipe.columns
@@ -168,14 +180,7 @@ def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequenc
     if recipe.classes:
         assert isinstance(recipe.label, Categorical)
         categorical[recipe.label_name] = (*recipe.classes, *recipe.label.missing)
-    opened = _open(path, read_as, columns=required, texts=categorical, only=True)
-    missing_columns = [name for name in required if name not in opened.names]
-    if missing_columns:
-        noun = "column" if len(missing_columns) == 1 else "columns"
-        raise LearnerError(
-            f"{path.name} is missing the {noun} {_format_names(missing_columns)}, which the recipe requires."
-        )
-    return opened
+    return categorical
 
 
 def label_columns(recipe: Recipe) -> list[str]:
@@ -276,9 +281,16 @@ def parse_rows(
     return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
-def read_table(path: Path, read_as: Sequence[str] = ()) -> pa.Table:
-    """Read all columns of a file without converting text cells. Raises `LearnerError`."""
-    return joined(checked_batches(path, _open(path, read_as).batches))[0]
+def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = None) -> pa.Table:
+    """Read all columns of a file without converting text cells. Raises `LearnerError`.
+
+    Columns with value labels have the labels or the codes, whichever `recipe` expects.
+    """
+    texts, names = {}, []
+    if recipe is not None and not recipe.uses_load_data:
+        texts, names = _listed_values(recipe), [*(column.name for column in recipe.columns), *label_columns(recipe)]
+    opened = _open(path, read_as, texts=texts, numbers=[name for name in names if name not in texts])
+    return joined(checked_batches(path, opened.batches))[0]
 
 
 def checked_batches(path: Path, batches: Iterator[Batch]) -> Iterator[Batch]:

@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 
 from node.app.formats.schemafile import read_schema_file
 from node.cli.main import lepton
+from node.local.plan import member_names, partition_rows, read_scenario
 
 pytestmark = pytest.mark.slow
 
@@ -106,3 +107,16 @@ def test_schema_draft_has_variable_labels_and_conversion_equals_the_csv(table):
     meanings = [column.meaning for column in read_schema_file(Path("schema.toml")).columns]
     assert meanings == ['Age in "years"', "Sex at birth", "", "", "", ""]
     assert pl.read_csv("out.csv").equals(pl.read_csv("rows.csv"))
+
+
+def test_spawn_splits_a_labelled_file_as_the_job_expects(tmp_path):
+    drafted("codes.csv", "--label", "died")
+    folder = tmp_path / "scenario"
+    folder.mkdir()
+    for old, new in (("job.toml", "job.toml"), ("rows.sav", "north.sav"), ("codes.csv", "south.csv")):
+        Path(old).rename(folder / new)
+    scenario = read_scenario(str(folder))
+
+    north, south = partition_rows(scenario, member_names(scenario, None), tmp_path / "network", seed=0)
+
+    assert pl.read_csv(north.train).equals(pl.read_csv(south.train))
