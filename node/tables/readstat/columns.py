@@ -102,7 +102,7 @@ class Column:
 
     def _are_own_truth_values(self, labels: Mapping[float | str, str]) -> bool:
         """Whether the codes say the same as the labels, as with 0 = "No" and 1 = "Yes"."""
-        return typed("boolean", pa.array(list(labels.values())))[0].to_pylist() == list(labels)
+        return list(labels) == list(typed("boolean", pa.array(list(labels.values())))[0].to_pylist())
 
     def converted(self, values: Any) -> Any:
         """The cells for `cleaned` values."""
