@@ -225,7 +225,7 @@ def _is_detached(rest: _Histogram, codes: _Histogram) -> bool:
 def _gap_evidence(rest: _Histogram, run: _Histogram, span: float) -> float:
     """The log-likelihood ratio against a tail, which would have spread the run's rows over all values in the gap."""
     gap, spacings = run.values[0] - rest.values[-1], np.diff(rest.values[-NEIGHBORS - 1 :])
-    resolution = np.median(np.diff(rest.values[-100:]))
+    resolution = float(np.median(np.diff(rest.values[-100:])))
     if (tail := rest[-4 * NEIGHBORS :])[tail.values % 5 == 0].total >= 0.6 * tail.total:
         # People round their answers, such as weekly hours, so most values in the gap were never likely.
         resolution = max(resolution, 5)
