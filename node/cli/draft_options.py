@@ -12,6 +12,7 @@ from node.cli.common import CommandError
 READ_AS_HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE. May be repeated."
 )
 ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]

@@ -266,6 +266,9 @@ def _inputs(
         # But a boolean column has no `missing` list.
         keeps_flags = is_survival and not codes[name]
         entry = from_cells(column, plain(table[name].combine_chunks()), keeps_flags=keeps_flags, is_trees=is_trees)
+        if codes[name] and not column.values:
+            listed = ", ".join(str(code.value) for code in codes[name])
+            entry = replace(entry, why_not=f"it has nothing but suspected missing-value codes ({listed})")
         if entry.kind == "boolean" and codes[name]:
             entry = categorical(column, dict(sorted((column.counts or {}).items())))
         if persons is not None and name == persons.name and entry.is_taken:

@@ -73,6 +73,12 @@ def test_rows_with_a_missing_label_are_excluded_and_counted(tmp_path, labels, cl
     assert "training will exclude 10 of 300 rows, in which y is missing" in draft.notes
 
 
+def test_an_input_of_nothing_but_codes_is_excluded_with_the_reason(tmp_path):
+    draft = draft_from_rows(table(tmp_path, chol=[0] * 300, age=AGES, y=AT % 2), "y")
+
+    assert draft.inputs[0].why_not == "it has nothing but suspected missing-value codes (0)"
+
+
 def test_a_label_of_nothing_but_codes_is_an_error(tmp_path):
     with pytest.raises(JobDraftError, match="all values are missing; column y has 999 in 300 rows"):
         draft_from_rows(table(tmp_path, x=AGES, y=[999] * 300), "y")
