@@ -22,8 +22,9 @@ from rich.console import Console
 
 from node.app.jobs.draft import draft_from_rows
 from node.base.errors import EXPLAINED
+from node.learning.data.codes import suspected_codes
 from node.learning.data.split import write_table
-from node.learning.data.table import read_table
+from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.job import JobSpec
 from node.local.command import root_of
@@ -75,6 +76,18 @@ def merged(root: Path, split: Split, count: int) -> Split:
     return replace(split, members={org: split.members[org] for org in kept} | {kept[-1]: path})
 
 
+def declare_codes(job: dict, split: Split) -> None:
+    """Add the other members' missing codes to a drafted job, so that the test set and the baselines have them too."""
+    recipe = JobSpec.from_json(job["recipe"]).recipe
+    declared = {
+        each["name"]: each for each in (*job["recipe"]["columns"], job["recipe"]["label"]) if isinstance(each, dict)
+    }
+    for path in split.members.values():
+        for code in suspected_codes(recipe, read_rows(recipe, path, labelled=True)):
+            if code.value not in (missing := declared[code.column].setdefault("missing", [])):
+                missing.append(code.value)
+
+
 def main(description: str) -> None:
     """Parse the options, and print one row of scores per table."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -107,6 +120,7 @@ async def _measure(root: Path, split: Split, options: argparse.Namespace) -> str
     largest = max(split.members.values(), key=lambda path: read_table(path).num_rows)
     draft = draft_from_rows(largest, split.label, is_trees=options.model == "trees")
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
+    declare_codes(job, split)
     recipe = JobSpec.parse(json.dumps(job["recipe"]).encode()).recipe
     scores = await _train(root, split, job | {"rounds": options.rounds or job["rounds"]}, seeds)
     alone, centralized = (

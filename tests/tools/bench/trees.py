@@ -49,7 +49,7 @@ from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import propose_and_approve
 from node.local.screen import Screen
 from tests.tools import reference_packages
-from tests.tools.bench.drafts import scenario_split, split_in
+from tests.tools.bench.drafts import declare_codes, scenario_split, split_in
 from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
 from tests.tools.bench.namespaces import Namespaces
 from tests.tools.bench.training import UNDER_WAY
@@ -133,6 +133,7 @@ async def measure_job(root: Path, table: str, *, is_far: bool) -> list[Metric]:
     largest = max(split.members.values(), key=lambda path: path.stat().st_size)
     draft = draft_from_rows(largest, split.label, is_trees=True)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
+    declare_codes(job, split)
     (root / "job.json").write_text(json.dumps(job))
     orgs = list(split.members)
     with ExitStack() as stack:
