@@ -220,7 +220,9 @@ def test_a_regression_equals_that_of_clean_files_and_an_independent_fit(net, cle
 
     assert fit["rows"] == expected["rows"] == len(rows)
     # Each site dithers its sums with secret randomness, so even two runs on the same files differ in the last bits.
-    assert fit["terms"] == [pytest.approx(term, rel=1e-9, abs=0) for term in expected["terms"]]
+    for term, clean_term in zip(fit["terms"], expected["terms"], strict=True):
+        assert term.pop("name") == clean_term.pop("name")
+        assert term == pytest.approx(clean_term, rel=1e-9, abs=0)
     assert [term["estimate"] for term in fit["terms"]] == pytest.approx(
         [*oracle.intercept_, *oracle.coef_[0]], rel=1e-6
     )

@@ -98,7 +98,7 @@ async def test_a_person_level_job_is_charged_trained_and_audited(tmp_path):
 
 
 async def test_the_commands_set_and_show_the_unit(tmp_path):
-    async with Cluster(1, network="memory") as cluster:
+    async with Cluster(1, network="memory") as cluster, client(cluster[M1]):
         await add_rows(cluster, DATA, ROWS, tmp_path)
 
         async def run(*words):
