@@ -21,7 +21,7 @@ from node.app.common.disclosures import (
 )
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
-from node.learning.spec.recipe import GROUP_IDS
+from node.learning.spec.privacy import counted_noun
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
@@ -182,7 +182,7 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
         is_claimed = cost is not None or spec.claims_privacy
         return Protection("privacy", (PRIVACY_INVALID if is_claimed else PRIVACY_OFF,))
     unit = job.get("privacy_unit")
-    sentences = [PRIVACY_ON if unit is None else PRIVACY_PER_GROUP if unit == GROUP_IDS else PRIVACY_PER_PERSON]
+    sentences = [{"rows": PRIVACY_ON, "persons": PRIVACY_PER_PERSON, "groups": PRIVACY_PER_GROUP}[counted_noun(unit)]]
     values = {"epsilon": f"{privacy['epsilon']:g}", "delta": f"{privacy['delta']:g}", "unit": unit}
     if privacy["delta"] > DEFAULT_DELTA:
         # A large δ would let a proposer advertise a small ε with little noise.
@@ -197,8 +197,8 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
 
 def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
     if job["privacy"]:
-        unit = job.get("privacy_unit")
-        public = [LEARN_ROWS] if unit is None else [LEARN_GROUPS if unit == GROUP_IDS else LEARN_PERSONS, LEARN_SIZE]
+        counts = {"rows": [LEARN_ROWS], "persons": [LEARN_PERSONS, LEARN_SIZE], "groups": [LEARN_GROUPS, LEARN_SIZE]}
+        public = counts[counted_noun(job.get("privacy_unit"))]
         models, updates = LEARN_MODELS, LEARN_NOISY_UPDATES
     else:
         public = [LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS]
