@@ -103,7 +103,7 @@ def test_what_the_ledger_does_not_know_is_refused_with_the_command_that_helps(tm
     with pytest.raises(SourceRefused, match=r"convert '.*/the rows\.xlsx' --out '.*/the rows\.parquet'$"):
         open_source(tmp_path / "the rows.xlsx")
 
-    assert {*KINDS.values(), IMAGES} == sharing.KINDS
+    assert {*KINDS.values(), IMAGES} == sharing.KINDS | sharing.STATISTICAL_KINDS | {"xlsx"}
 
 
 def draw(path: Path, side: int = 8) -> None:
