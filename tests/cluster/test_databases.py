@@ -44,7 +44,7 @@ name = "labs"
 column = [
     { name = "id", type = "integer" },
     { name = "value", type = "number" },
-    { name = "flag", type = "boolean", required = false },
+    { name = "flag", type = "boolean", required = false, nullable = true },
 ]
 """
 
