@@ -22,7 +22,7 @@ from node.api import Member
 from node.app.admin.doctor import examine, gather
 from node.base.types import Digest
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import JobState, Phase, job
+from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
@@ -263,6 +263,7 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
     blocks = site.blocks(PROPOSER, before[PROPOSER]["height"])
     calls = {transaction.id: transaction.body.method for block in blocks for transaction in block.block.transactions}
     assert calls[proposed.transaction] == "propose-job"
+    assert network.job(proposed.transaction.hex()).options.leaf_hash is LeafHash.BLAKE3
     assert (await site.ask(LAGGARD))["height"] == before[LAGGARD]["height"]
 
     await network.install(LAGGARD)

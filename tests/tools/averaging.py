@@ -10,6 +10,7 @@ from node.core.averaging.fedavg.buffers import NO_BUFFERS
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import CommittedUpdate, Layout, Result, Total, pack_update, reduce_range
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack8, unpack24
+from node.ledger.contracts.training import LeafHash
 
 SEED = bytes(range(32))
 
@@ -40,10 +41,10 @@ def values_of(update: CommittedUpdate) -> Int32s:
     return np.concatenate(parts)
 
 
-def result_of(values: Int32s, leaf: int = 256, start: int = 0) -> Result:
+def result_of(values: Int32s, leaf: int = 256, start: int = 0, leaf_hash: LeafHash = LeafHash.SHA256) -> Result:
     """The sum of a range that begins at leaf `start` and has these full-width leaves."""
     stop = start + values.size // leaf
-    layout, rows = Layout(stop * leaf, leaf, leaf), values.astype("<i4").reshape(-1, leaf)
+    layout, rows = Layout(stop * leaf, leaf, leaf, leaf_hash=leaf_hash), values.astype("<i4").reshape(-1, leaf)
     sums = [memoryview(rows[low - start : high - start].tobytes()) for low, high in layout.chunks(start, stop)]
     return Result.of(layout, start, stop, sums)
 

@@ -12,6 +12,7 @@ from node.ledger.contracts.training import (
     EarlyStartTerms,
     JobOptions,
     JobTerms,
+    LeafHash,
     ProposeJob,
     named_terms,
 )
@@ -30,7 +31,8 @@ def proposal(
         assert aggregation == PLAIN, "protocol version 1 has no aggregation terms"
     if aggregation.bits == PLAIN.bits and not aggregation.secure and not options.get("exact"):
         aggregation = replace(aggregation, bits=24)
-    chosen = JobOptions(aggregation, **{"leaf_values_max": LEAF_VALUES_MAX, **options})
+    leaf_hash = LeafHash.BLAKE3 if protocol >= 3 else LeafHash.SHA256
+    chosen = JobOptions(aggregation, **{"leaf_hash": leaf_hash, "leaf_values_max": LEAF_VALUES_MAX, **options})
     if protocol >= 3:
         return "propose-job", ProposeJob(terms, named_terms(chosen))
     older = aggregation_terms(terms, chosen)

@@ -49,6 +49,7 @@ from node.ledger.contracts.training import (
     EarlyStartTerms,
     JobOptions,
     JobTerms,
+    LeafHash,
     ProposeJob,
     aggregation_terms,
     named_terms,
@@ -331,7 +332,7 @@ class JobProposal:
 
     terms: JobTerms
     options: JobOptions
-    """`call` sets those that follow from the recipe, and the leaf size."""
+    """`call` sets those that follow from the recipe, and the size and hash of the leaves."""
     notes: tuple[str, ...] = ()
     """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
 
@@ -348,7 +349,9 @@ class JobProposal:
                 raise JobFileError(
                     f"trees need protocol version {EXACT_SINCE}; to adopt it, run: lepton network upgrade"
                 )
-            exact = replace(exact_options(self.terms.minimum), leaf_values_max=LEAF_VALUES_MAX)
+            exact = replace(
+                exact_options(self.terms.minimum), leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX
+            )
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
             raise JobFileError(
@@ -362,6 +365,7 @@ class JobProposal:
             self.options,
             aggregation=aggregation,
             holds_out=bool(recipe.held_out),
+            leaf_hash=LeafHash.BLAKE3 if protocol >= PROPOSE_JOB_SINCE else LeafHash.SHA256,
             leaf_values_max=LEAF_VALUES_MAX,
             privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
             privacy_unit=recipe.privacy_unit,

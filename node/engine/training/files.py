@@ -31,6 +31,7 @@ from node.edge.storage.files import (
 from node.engine.training.records import read_record, record
 from node.engine.training.updates import OwnUpdate, open_update, seal_update
 from node.learning.worker.local_state import prune_local
+from node.ledger.contracts.training import LeafHash
 from node.ml.metrics import Evaluation
 
 MODELS_KEPT = 20
@@ -91,12 +92,12 @@ class TrainingFiles:
         name = input_name(job, training_round)
         write_parts_atomically(self._inputs / name, seal_update(self._sealer, name, update), mode=PRIVATE_MODE)
 
-    def update(self, job: Digest, training_round: int, leaf: int) -> OwnUpdate | None:
+    def update(self, job: Digest, training_round: int, leaf: int, leaf_hash: LeafHash) -> OwnUpdate | None:
         """This member's update, if the file exists and can be read. `leaf` is the number of slots per leaf."""
         name = input_name(job, training_round)
         try:
             with (self._inputs / name).open("rb") as file:
-                return open_update(self._sealer, name, file, leaf)
+                return open_update(self._sealer, name, file, leaf, leaf_hash)
         except FileNotFoundError:
             return None
         except (DecodeError, FileError) as error:

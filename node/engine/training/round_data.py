@@ -8,6 +8,7 @@ from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Wo
 from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
+from node.ledger.contracts.training import LeafHash
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +28,7 @@ class OwnInput:
 class RoundData:
     """Written by the work of a training round, and read by the server."""
 
-    def __init__(self, store: TrainingFiles, job: Digest, training_round: int, leaf: int) -> None:
+    def __init__(self, store: TrainingFiles, job: Digest, training_round: int, leaf: int, leaf_hash: LeafHash) -> None:
         """`leaf` is the number of values per leaf."""
         self.job = job
         self.training_round = training_round
@@ -52,6 +53,7 @@ class RoundData:
         """Why the round cannot proceed here, for the member's status."""
         self._store = store
         self._leaf = leaf
+        self._leaf_hash = leaf_hash
         self._own: CommittedUpdate | None = None
         self._loading = asyncio.Lock()
 
@@ -91,7 +93,7 @@ class RoundData:
         return had_sums
 
     def _load(self) -> CommittedUpdate | None:
-        own = self._store.update(self.job, self.training_round, self._leaf)
+        own = self._store.update(self.job, self.training_round, self._leaf, self._leaf_hash)
         return None if own is None else own.encoded.update
 
 

@@ -199,7 +199,7 @@ class Rounds:
             self._report.of(ledger_view.job).progress.clear()
             self._running[key] = RunningRound(
                 AveragingRound(self._services.org),
-                RoundData(self._services.store, *key, ledger_view.job.leaf_values),
+                RoundData(self._services.store, *key, ledger_view.job.leaf_values, ledger_view.job.options.leaf_hash),
                 progress_ms=self._services.clock.now().mono_ms,
             )
         running = self._running[key]

@@ -59,7 +59,9 @@ class InputChecker:
         if record.training_round == 0:
             statistics = await asyncio.to_thread(store.statistics, job.id)
             return OwnInput(record.base, None if statistics is None else statistics_digest(statistics))
-        own = await asyncio.to_thread(store.update, job.id, record.training_round, job.leaf_values)
+        own = await asyncio.to_thread(
+            store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
+        )
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             # An early update of another model never counted, so it was never served and may be replaced.
             return OwnInput(record.base)

@@ -46,7 +46,9 @@ class Trainer:
             return await self._evaluate(step, previous)
         if job.aggregation.secure:
             await self._secure.require_key(job)
-        own = await asyncio.to_thread(store.update, job.id, record.training_round, job.leaf_values)
+        own = await asyncio.to_thread(
+            store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
+        )
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             own = await self._contribute(step, previous)
         encoded = own.encoded

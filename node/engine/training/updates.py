@@ -15,7 +15,7 @@ from node.core.averaging.fedavg import Buffers
 from node.core.averaging.sum import CommittedUpdate, Encoded, Layout
 from node.core.averaging.sum.integers import allocate
 from node.engine.training.records import read_record, record
-from node.ledger.contracts.training import Aggregation
+from node.ledger.contracts.training import Aggregation, LeafHash
 from node.ml.normalization import NormLayer, Span
 
 _MARKER = b"\x02"
@@ -47,9 +47,9 @@ class _StoredLayout:
         wide = tuple(Span(*span) for span in layout.wide)
         return cls(layout.length, layout.width, layout.leaf, layout.aggregation, (), wide)
 
-    def layout(self) -> Layout:
+    def layout(self, leaf_hash: LeafHash) -> Layout:
         wide = Buffers(self.wide, self.pooled).wide(self.length)
-        return Layout(self.length, self.width, self.leaf, self.aggregation, wide)
+        return Layout(self.length, self.width, self.leaf, self.aggregation, wide, leaf_hash)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,13 +86,16 @@ def seal_update(sealer: Sealer, name: str, own: OwnUpdate) -> Iterator[bytes]:
         yield from record(sealer.seal(_piece_name(name, header, at), piece))
 
 
-def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int) -> OwnUpdate:
-    """Read the file `name`, of a job with `leaf` slots per leaf. Raises `DecodeError`, `FileError` and `OSError`."""
+def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int, leaf_hash: LeafHash) -> OwnUpdate:
+    """Read the file `name`, of a job with `leaf` slots per leaf and this hash.
+
+    Raises `DecodeError`, `FileError` and `OSError`.
+    """
     header: _Header | _ReleasedUpdate
     if file.peek(1)[:1] == _MARKER:
         file.read(1)
         header = decode(_Header, sealer.open(name, read_record(file)))
-        layout = header.layout.layout()
+        layout = header.layout.layout(leaf_hash)
         packed = allocate(layout.update_bytes(0, layout.count))
         for at in range(0, len(packed), _PIECE_BYTES):
             packed[at : at + _PIECE_BYTES] = sealer.open(_piece_name(name, header, at), read_record(file))

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import accumulate
 
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training import JobView, LeafHash
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.types import EXACT_PADDING_SLOTS, LEAF_VALUES
 
@@ -53,11 +53,12 @@ class Layout:
     aggregation: Aggregation = field(default_factory=Aggregation)
     wide: tuple[tuple[int, int], ...] = ()
     """The values [start, stop) that keep all their bits in an 8-bit job."""
+    leaf_hash: LeafHash = LeafHash.SHA256
 
     @classmethod
     def of(cls, job: JobView, wide: Sequence[tuple[int, int]] = ()) -> "Layout":
         """The layout of a prepared job."""
-        return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(wide))
+        return cls(job.length, job.leaf_width, job.leaf_values, job.aggregation, tuple(wide), job.options.leaf_hash)
 
     def shortened(self, length: int) -> "Layout":
         """The layout for a round of an exact job that needs only `length` values. It may have room for a few more.

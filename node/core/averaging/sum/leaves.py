@@ -1,7 +1,8 @@
 """Merkle commitments to updates and sums, and chunks that a receiver can verify against them.
 
 A chunk holds consecutive leaves and their Merkle proof (RFC 6962, section 2.1). Chunks are encoded as `UpdateChunk` and
-`ResultChunk`, but without the codec, which would copy their values.
+`ResultChunk`, but without the codec, which would copy their values. Leaves are hashed with the job's `LeafHash`, and
+inner nodes with SHA-256.
 
 Each leaf of an update has its own salt, derived from a secret per-round seed, so that the commitment cannot be
 brute-forced to recover an unsent leaf. Sums are not salted, because two members must compute the same root. Their
@@ -15,12 +16,14 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 import numpy as np
+from blake3 import blake3
 
 from node.base.crypto import MerkleTree, verify_range
 from node.base.ports import BadChunk
 from node.base.types import Digest
 from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
 from node.core.averaging.sum.layout import Layout
+from node.ledger.contracts.training import LeafHash
 
 SALT_BYTES = 16
 SEED_BYTES = 32
@@ -206,11 +209,13 @@ def _parse(kind: str, message: Buffer, start: int, sizes: dict[str, int]) -> tup
 
 def _update_hashes(layout: Layout, start: int, stop: int, packed: memoryview, salts: bytes) -> list[bytes]:
     leaves = _leaves(layout, start, stop, packed, layout.update_bytes, widen=layout.is_hashed_as_int32)
-    return [_leaf_hash(salts[at * SALT_BYTES : (at + 1) * SALT_BYTES], leaf) for at, leaf in enumerate(leaves)]
+    hash_leaf = _LEAF_HASHES[layout.leaf_hash]
+    return [hash_leaf(salts[at * SALT_BYTES : (at + 1) * SALT_BYTES], leaf) for at, leaf in enumerate(leaves)]
 
 
 def _sum_hashes(layout: Layout, start: int, stop: int, packed: memoryview) -> list[bytes]:
-    return [_leaf_hash(b"", leaf) for leaf in _leaves(layout, start, stop, packed, layout.sum_bytes, widen=False)]
+    hash_leaf = _LEAF_HASHES[layout.leaf_hash]
+    return [hash_leaf(b"", leaf) for leaf in _leaves(layout, start, stop, packed, layout.sum_bytes, widen=False)]
 
 
 def _leaves(
@@ -234,8 +239,16 @@ def _widened(packed: memoryview) -> memoryview:
     return values.astype("<i4", copy=False).view(np.uint8).data
 
 
-def _leaf_hash(salt: bytes, leaf: memoryview) -> bytes:
+def _sha256_leaf(salt: bytes, leaf: memoryview) -> bytes:
     """`leaf_hash(salt + leaf)`, without copying the leaf."""
     state = hashlib.sha256(b"\x00" + salt)
     state.update(leaf)
     return state.digest()
+
+
+def _blake3_leaf(salt: bytes, leaf: memoryview) -> bytes:
+    """BLAKE3(0x00 || salt || leaf). Joining is faster than two updates, which would misalign its SIMD batches."""
+    return blake3(b"".join((b"\x00", salt, leaf))).digest()
+
+
+_LEAF_HASHES = {LeafHash.SHA256: _sha256_leaf, LeafHash.BLAKE3: _blake3_leaf}

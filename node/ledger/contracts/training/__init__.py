@@ -73,7 +73,14 @@ from node.ledger.contracts.training.jobs import (
     withdraw,
 )
 from node.ledger.contracts.training.open_round import awaited_in
-from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE, JobOptions, NamedTerm, ProposeJob, named_terms
+from node.ledger.contracts.training.options import (
+    PROPOSE_JOB_SINCE,
+    JobOptions,
+    LeafHash,
+    NamedTerm,
+    ProposeJob,
+    named_terms,
+)
 from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.proposals import aggregation_terms, propose_job
 from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
@@ -282,6 +289,7 @@ __all__ = [
     "JobTerms",
     "JobView",
     "Late",
+    "LeafHash",
     "LeafRange",
     "LeafTerms",
     "Leave",

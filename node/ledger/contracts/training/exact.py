@@ -28,7 +28,10 @@ from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 
 def exact_options(participants: int, study: Digest | None = None) -> JobOptions:
-    """The named terms of an exact job. The scale is fixed, so that commitments say nothing about the values."""
+    """The named terms of an exact job. The scale is fixed, so that commitments say nothing about the values.
+
+    Queries have exactly these terms. They keep SHA-256, because BLAKE3 gains little on their leaves of 1 KiB.
+    """
     aggregation = Aggregation(secure=participants >= SECURE_MINIMUM, max_update_billionths=BILLION)
     return JobOptions(aggregation, exact=True, study=study)
 
@@ -36,11 +39,12 @@ def exact_options(participants: int, study: Digest | None = None) -> JobOptions:
 def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> None:
     """The part of `propose-job` for exact jobs."""
     count = len(terms.participants or context.members.orgs)
-    if options != replace(exact_options(count, options.study), leaf_values_max=options.leaf_values_max):
+    required = exact_options(count, options.study)
+    if options != replace(required, leaf_hash=options.leaf_hash, leaf_values_max=options.leaf_values_max):
         raise Rejected(
             "bad-exact",
             f"an exact job is secure if it has at least {SECURE_MINIMUM} participants, has a max_update of 1, and "
-            "has no other optional term than its leaf size",
+            "has no other optional term than the size and hash of its leaves",
         )
     if terms.minimum != count:
         raise Rejected("bad-minimum", f"an exact job needs all its participants; set the minimum to {count}")

@@ -7,6 +7,7 @@ A job has exactly one encoding: its terms are sorted by name, and those with the
 term is rejected, because a member that ignored it would approve another job than the one that was proposed.
 """
 
+import enum
 from dataclasses import dataclass, field, fields
 from functools import lru_cache
 from typing import get_type_hints
@@ -22,6 +23,13 @@ NAMED_TERMS_MAX = 64
 TERM_BYTES_MAX = 4 << 10
 
 
+class LeafHash(enum.IntEnum):
+    """The function that hashes the Merkle leaves of a job's updates and sums."""
+
+    SHA256 = 1
+    BLAKE3 = 2
+
+
 @dataclass(frozen=True, slots=True)
 class JobOptions:
     """The terms that a job may have besides its `JobTerms`. Each field's name is the term's name on the ledger."""
@@ -31,6 +39,8 @@ class JobOptions:
     """Whether rounds sum integers over all participants, and close unanimously: see `exact`."""
     holds_out: bool = False
     """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
+    leaf_hash: LeafHash = LeafHash.SHA256
+    """Applies to updates and sums. Inner nodes, shares and model digests always use SHA-256."""
     leaf_values_max: int = LEAF_VALUES
     """Maximum number of values in one leaf, a power of two."""
     patience: int | None = None

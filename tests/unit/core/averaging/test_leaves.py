@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from blake3 import blake3
 
 from node.base.codec import decode, encode
 from node.base.ports import BadChunk
@@ -13,6 +14,7 @@ from node.core.averaging import SaltedStatistics, statistics_digest
 from node.core.averaging.sum import Layout, Result, open_result_chunk, open_update_chunk
 from node.core.averaging.sum.layout import CHUNK_VALUES
 from node.core.averaging.sum.leaves import ResultChunk, UpdateChunk, salt_of
+from node.ledger.contracts.training import Aggregation, LeafHash
 from tests.tools.averaging import packed24, result_of, update_of
 
 SEED = bytes(range(32))
@@ -118,6 +120,40 @@ def test_larger_leaves_open_to_their_values():
     own, result = update_of(values, layout), result_of(values, 1_024)
     assert open_update_chunk(layout, own.chunk(1, 4), own.root, 1, 4).values == packed24(values[1_024 : 4 * 1_024])
     assert open_result_chunk(layout, result.chunks[0].message, result.root, (0, 5), 0, 5).values == values.tobytes()
+
+
+def node_hash(left, right):
+    return hashlib.sha256(b"\x01" + left + right).digest()
+
+
+@pytest.mark.parametrize("leaf", [256, 16_384])
+@pytest.mark.parametrize(("leaf_hash", "function"), [(LeafHash.SHA256, hashlib.sha256), (LeafHash.BLAKE3, blake3)])
+def test_roots_match_an_independent_computation(leaf_hash, function, leaf):
+    rows = np.random.default_rng(0).integers(-(2**21), 2**21, (3, leaf), dtype="<i4")
+    salts = [hashlib.blake2b(at.to_bytes(8, "big"), digest_size=16, key=SEED).digest() for at in range(3)]
+    layout = Layout(rows.size, leaf, leaf, Aggregation(bits=24), leaf_hash=leaf_hash)
+
+    def root(leaves):
+        first, second, third = (function(b"\x00" + content).digest() for content in leaves)
+        return node_hash(node_hash(first, second), third)
+
+    assert update_of(rows.ravel(), layout).root == root(salts[at] + packed24(rows[at]) for at in range(3))
+    assert result_of(rows.ravel(), leaf, leaf_hash=leaf_hash).root == root(row.tobytes() for row in rows)
+
+
+@pytest.mark.parametrize(("agreed", "other"), [tuple(LeafHash), tuple(reversed(LeafHash))])
+def test_chunks_verify_only_with_the_hash_of_their_commitment(agreed, other):
+    values, layout = np.arange(LEAVES * 256, dtype=np.int32), replace(LAYOUT, leaf_hash=agreed)
+    own, result = update_of(values, layout), result_of(values, leaf_hash=agreed)
+    update_chunk = (own.chunk(2, 5), own.root, 2, 5)
+    sum_chunk = (result.chunks[0].message, result.root, (0, LEAVES), 0, LEAVES)
+
+    assert open_update_chunk(layout, *update_chunk).values == own.leaves(2, 5)
+    assert open_result_chunk(layout, *sum_chunk).values == values.tobytes()
+    with pytest.raises(BadChunk, match="does not match the commitment"):
+        open_update_chunk(replace(layout, leaf_hash=other), *update_chunk)
+    with pytest.raises(BadChunk, match="does not match the reported sum"):
+        open_result_chunk(replace(layout, leaf_hash=other), *sum_chunk)
 
 
 def test_the_salt_changes_a_statements_digest():

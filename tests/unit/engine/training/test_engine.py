@@ -151,7 +151,7 @@ async def test_a_small_models_sums_cannot_be_guessed_by_their_roots(tmp_path):
         updates = [encode_update(layout, base, new, record.exponent, SEED).update for new in models]
         total = sums_in(reduced(updates, world.job.weights)).reshape(4, LEAF_VALUES)
         unpadded = total * (np.arange(LEAF_VALUES) == 0)
-        guessed = [result_of(leaf).root for leaf in (*total, *unpadded)]
+        guessed = [result_of(leaf, leaf_hash=world.job.options.leaf_hash).root for leaf in (*total, *unpadded)]
         assert not set(guessed) & {range_.root for range_ in record.ranges}
 
 

@@ -18,7 +18,7 @@ from node.engine.training.files import MODELS_KEPT, TrainingFiles, file_digest
 from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
 from node.engine.training.round_data import OwnInput, RoundData, RunningRound
 from node.engine.training.serving import Server as TrainingServer
-from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, Prepared, Reduced
+from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, LeafHash, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
 from tests.tools.averaging import result_of, update_of
 from tests.tools.proposals import proposal
@@ -58,12 +58,12 @@ class Desk:
             self.bench.call(org, "approve", Approve(self.id, Digest(bytes(32)), 1))
         self.store = TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), lambda line: None)
         self.store.write_statistics(self.id, SaltedStatistics(bytes(32), b"counts"))
-        self.data = data = RoundData(self.store, self.id, 1, LEAF)
+        self.data = data = RoundData(self.store, self.id, 1, LEAF, LeafHash.BLAKE3)
         self.own = update_of(np.arange(LENGTH, dtype=np.int32))
         data.keep(OwnInput(Digest(bytes(32)), self.own.root), self.own)
         self.result = data.fetched[0, 2] = result_of(np.arange(512, dtype=np.int32))
         self.model = self.store.write_model(self.id, 1, b"the model")
-        self.preparation = RoundData(self.store, self.id, 0, LEAF)
+        self.preparation = RoundData(self.store, self.id, 0, LEAF, LeafHash.BLAKE3)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
         self.server.register(

@@ -68,7 +68,7 @@ def store_another(world, number):
     if number == 0:
         store.write_statistics(world.id, SaltedStatistics(bytes(32), store.statistics(world.id).blob))
         return
-    own = store.update(world.id, number, world.job.leaf_values)
+    own = store.update(world.id, number, world.job.leaf_values, world.job.options.leaf_hash)
     other = CommittedUpdate(own.encoded.update.layout, own.encoded.update.packed, bytes(32))
     store.write_update(world.id, number, replace(own, encoded=replace(own.encoded, update=other)))
 

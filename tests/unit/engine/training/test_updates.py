@@ -4,6 +4,7 @@ import hashlib
 import struct
 
 import numpy as np
+import pytest
 
 from node.base.crypto import merkle_root
 from node.core.averaging.fedavg import Buffers
@@ -11,7 +12,7 @@ from node.core.averaging.sum import Layout
 from node.edge.storage import FileSealer
 from node.engine.training.files import TrainingFiles, input_name
 from node.engine.training.updates import OwnUpdate, _StoredLayout
-from node.ledger.contracts.training import Aggregation
+from node.ledger.contracts.training import Aggregation, LeafHash
 from node.ml.normalization import NormLayer, Span
 from tests.tools.averaging import SEED, encode_update
 
@@ -22,14 +23,16 @@ def files_in(folder):
     return TrainingFiles(folder / "models", folder / "inputs", FileSealer(bytes(32)), print)
 
 
-def test_an_update_is_read_back_unless_it_is_truncated(tmp_path):
+@pytest.mark.parametrize("leaf_hash", LeafHash)
+def test_an_update_is_read_back_unless_it_is_truncated(tmp_path, leaf_hash):
     files, new = files_in(tmp_path), np.random.default_rng(0).random(600_000, np.float32)
-    encoded = encode_update(Layout(new.size, aggregation=Aggregation(bits=8)), np.zeros_like(new), new, 0, SEED)
+    layout = Layout(new.size, aggregation=Aggregation(bits=8), leaf_hash=leaf_hash)
+    encoded = encode_update(layout, np.zeros_like(new), new, 0, SEED)
     files.write_update(JOB, 1, OwnUpdate(BASE, 0, encoded))
-    assert files.update(JOB, 1, 256).encoded.update.root == encoded.update.root
+    assert files.update(JOB, 1, 256, leaf_hash).encoded.update.root == encoded.update.root
     (path,) = (tmp_path / "inputs").iterdir()
     path.write_bytes(path.read_bytes()[:-1])
-    assert files.update(JOB, 1, 256) is None
+    assert files.update(JOB, 1, 256, leaf_hash) is None
 
 
 def test_an_update_in_the_released_format_keeps_its_root(tmp_path):
@@ -38,7 +41,7 @@ def test_an_update_in_the_released_format_keeps_its_root(tmp_path):
     files.write_sealed(input_name(JOB, 1), struct.pack(">q32sqqqI32sI", 1, BASE, 2, 0, 0, 32, SEED, 1536) + packed)
     salts = [hashlib.blake2b(at.to_bytes(8, "big"), digest_size=16, key=SEED).digest() for at in range(2)]
 
-    own = files.update(JOB, 1, 256)
+    own = files.update(JOB, 1, 256, LeafHash.SHA256)
 
     assert (own.base, own.exponent) == (BASE, 2)
     assert own.encoded.update.root == merkle_root([salts[at] + leaves[at].tobytes() for at in range(2)])
@@ -55,7 +58,7 @@ def test_an_update_that_was_stored_with_its_batchnorm_layers_keeps_its_root(tmp_
     files = files_in(tmp_path)
     files.write_update(JOB, 1, OwnUpdate(BASE, 0, encoded))
 
-    update = files.update(JOB, 1, 256).encoded.update
+    update = files.update(JOB, 1, 256, LeafHash.SHA256).encoded.update
 
     assert (update.root, update.layout) == (encoded.update.root, layout)
 

@@ -20,7 +20,7 @@ HOLDS_OUT, PATIENCE = t.named_terms(t.JobOptions(holds_out=True, patience=2))
     "options",
     [
         t.JobOptions(),
-        t.JobOptions(holds_out=True, leaf_values_max=1_024, patience=2),
+        t.JobOptions(holds_out=True, leaf_hash=t.LeafHash.BLAKE3, leaf_values_max=1_024, patience=2),
         t.JobOptions(SECURE, privacy_cost=5, start_with=3),
     ],
 )
@@ -35,12 +35,13 @@ def test_a_job_has_the_proposed_options(options):
 
 def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
-    options = replace(options, exact=True, study=bytes(32), privacy_unit="id")
+    options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "aggregation": f"0101{0:016x}{32:016x}{10**9:016x}{0:016x}",
         "exact": "01",
         "holds_out": "01",
+        "leaf_hash": "02",
         "leaf_values_max": f"{512:016x}",
         "patience": f"01{2:016x}",
         "privacy_cost": f"01{5:016x}",
@@ -54,7 +55,8 @@ def test_the_encoding_of_each_term_is_fixed():
 @pytest.mark.parametrize(
     ("named", "code"),
     [
-        ((HOLDS_OUT, t.NamedTerm("leaf_hash", b"")), "unknown-term"),
+        ((HOLDS_OUT, t.NamedTerm("leaf_order", b"")), "unknown-term"),
+        ((t.NamedTerm("leaf_hash", b"\x03"),), "bad-terms"),
         ((t.NamedTerm("__class__", b""),), "unknown-term"),
         ((PATIENCE, HOLDS_OUT), "bad-terms"),
         ((PATIENCE, PATIENCE), "bad-terms"),
