@@ -5,6 +5,7 @@ they can be validated and confirmed before anything is added. Memory use is inde
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +22,13 @@ from node.edge.databases.statement import check_names, single_statement
 from node.tables.raw import COLUMNS_MAX
 
 ROW_GROUP_BYTES = 8 << 20
+_PARQUET_OPTIONS = {
+    "compression": "zstd",
+    "write_page_checksum": True,
+    "store_decimal_as_integer": True,
+    # Gives up early on a dictionary for ids and measurements, which would take most of the time.
+    "dictionary_pagesize_limit": 32 << 10,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,17 +103,30 @@ def _cast(file: ScratchFile, schema: Any, cancellation: Cancellation) -> Iterato
 
 
 def _write(file: ScratchFile, schema: Any, tables: Iterable[Any]) -> int:
-    """Returns the number of rows."""
-    rows, pending_bytes = 0, 0
-    pending: list[Any] = []
-    options = {"compression": "zstd", "write_page_checksum": True, "store_decimal_as_integer": True}
-    with parquet.ParquetWriter(pa.PythonFile(file, mode="w"), schema, **options) as writer:
-        for table in tables:
-            pending.append(table)
-            rows, pending_bytes = rows + table.num_rows, pending_bytes + table.nbytes
-            if pending_bytes >= ROW_GROUP_BYTES:
-                writer.write_table(pa.concat_tables(pending))
-                pending, pending_bytes = [], 0
-        if pending:
-            writer.write_table(pa.concat_tables(pending))
+    """Returns the number of rows. Each row group is encoded on another thread while the next one arrives."""
+    rows = 0
+    writing: Future[None] | None = None
+    with (
+        parquet.ParquetWriter(pa.PythonFile(file, mode="w"), schema, **_PARQUET_OPTIONS) as writer,
+        ThreadPoolExecutor(1, thread_name_prefix="snapshot") as pool,
+    ):
+        for group in _row_groups(tables):
+            if writing is not None:
+                writing.result()
+            writing = pool.submit(writer.write_table, group)
+            rows += group.num_rows
+        if writing is not None:
+            writing.result()
     return rows
+
+
+def _row_groups(tables: Iterable[Any]) -> Iterator[Any]:
+    pending, pending_bytes = [], 0
+    for table in tables:
+        pending.append(table)
+        pending_bytes += table.nbytes
+        if pending_bytes >= ROW_GROUP_BYTES:
+            yield pa.concat_tables(pending)
+            pending, pending_bytes = [], 0
+    if pending:
+        yield pa.concat_tables(pending)

@@ -40,6 +40,7 @@ def database(postgres, tmp_path):
 @pytest.fixture
 def small_blocks(monkeypatch):
     monkeypatch.setattr(postgresql, "BLOCK_BYTES", 10_000)
+    monkeypatch.setattr("node.edge.databases.snapshot.ROW_GROUP_BYTES", 30_000)
 
 
 def test_types_survive_whatever_the_servers_output_settings(postgres, database):
