@@ -50,6 +50,11 @@ _NEVER_ZERO: Final = re.compile(
 )
 """The names of measurements that are never 0 in a living person, without separators or digits."""
 _MAY_BE_ZERO: Final = frozenset({"dose", "intake", "infusion", "change", "diff", "delta", "days", "count", "cost"})
+_AMOUNT: Final = re.compile(
+    "(wage|salar(y|ie)|earning|income|pay(ment)?|rent|pension|bonu|fee|charge|price|amount|gain|loss|balance|debt|loan"
+    "|mortgage|tax|hour|minute|week|month|year|duration|time|score|point)(e?s)?"
+)
+"""The words for quantities that are often either 0 or large."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -348,7 +353,7 @@ def _spikes(column: _Histogram) -> list[float]:
 
 
 def _zero_code(name: str, column: _Histogram) -> list[float]:
-    """0 in a clinical measurement. Only the name tells it from the true 0 of a dose or a wage."""
+    """0 in a measurement that is far from 0. The name tells it from the true 0 of a dose or a wage."""
     words, rest = name_words(name), column[1:]
     if column.values[0] != 0 or _MAY_BE_ZERO & set(words):
         return []
@@ -357,7 +362,16 @@ def _zero_code(name: str, column: _Histogram) -> list[float]:
         # Without values to go by, the whole name must match: `high_chol` is a flag.
         return [0.0] * (is_measurement and column.total >= SPIKE_ROWS_MIN)
     if not (is_measurement or words in (["weight"], ["height"]) or any(map(_NEVER_ZERO.fullmatch, words))):
-        return []
+        return [0.0] * (_has_isolated_zero(column) and not any(map(_AMOUNT.fullmatch, words)))
     # The cholesterol in food has values down to 0.
     is_detached = rest.values[0] > 1 and rest.quantile(0.02) >= rest.quantile(0.5) / 4
     return [0.0] * bool(is_detached and (len(rest) >= QUANTITY_VALUES_MIN or rest.values[0] >= 10))
+
+
+def _has_isolated_zero(column: _Histogram) -> bool:
+    """Whether a minority of zeros lies far below a narrow range of integers. Beside logarithms, such zeros are real."""
+    rest = column[1:]
+    if len(rest) < 2 * QUANTITY_VALUES_MIN or not NEIGHBORS <= column.rows[0] <= rest.total / 2:
+        return False
+    gap_min = max(10, rest.quantile(0.75) - rest.quantile(0.25), rest.quantile(0.5) / 4)
+    return bool(rest.values[0] > gap_min and (rest.values % 1 == 0).all())

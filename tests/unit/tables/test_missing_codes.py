@@ -57,6 +57,8 @@ def column(values, extra):
         ("cholesterol_mg_dl", CHOLESTEROL, {0: 36}),
         ("RestingBP", CHOLESTEROL / 2, {0: 1}),
         ("chol", [], {0: 87}),
+        ("colesterol", CHOLESTEROL, {0: 36}),
+        ("v12", CHOLESTEROL, {0: 5}),
     ],
 )
 def test_codes_are_found_with_their_row_counts(name, values, codes):
@@ -87,6 +89,9 @@ def test_codes_are_found_with_their_row_counts(name, values, codes):
         ("trend", FLAGS, {-1: 40}),
         ("celsius", RNG.normal(12, 5, 1000).round(), {}),
         ("wage", CHOLESTEROL, {0: 36}),
+        ("v12", CHOLESTEROL, {0: 300}),
+        ("v12", np.log(CHOLESTEROL), {0: 36}),
+        ("v12", INCOMES, {0: 36}),
         ("glucose_dose", CHOLESTEROL, {0: 36}),
         ("cholesterol", RNG.integers(1, 40, 200) * 5, {0: 20}),
         ("high_chol", [], {0: 87}),
