@@ -1,7 +1,9 @@
 """Installs the packages that Lepton's results are compared with, outside the project's environment."""
 
+import json
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests.tools import ROOT
@@ -11,15 +13,27 @@ _XGBOOST = "xgboost-cpu" if sys.platform == "linux" else "xgboost"
 REQUIREMENTS = {
     "statistics": ("statsmodels>=0.14", "lifelines>=0.30"),
     "trees": (f"{_XGBOOST}>=3.1", "shap>=0.50", "pandas>=2.2"),
+    "hivemind": ("hivemind==1.1.12",),
 }
+BORROWING = ("hivemind",)
+"""Topics that use whichever of their dependencies the project has, to save a download of torch."""
+_PIP = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
 
 
 def installed(topic: str = "statistics") -> Path:
     """The folder to put on the module search path."""
     folder = ROOT / "build" / "reference-packages" / topic
     stamp, wanted = folder / "requirements.txt", "\n".join((f"# {sys.version}", *REQUIREMENTS[topic]))
+    if topic in BORROWING:
+        wanted += "\n" + (ROOT / "deploy" / "requirements.lock").read_text()
     if not stamp.exists() or stamp.read_text() != wanted:
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--upgrade"]
-        subprocess.run([*pip, "--target", folder, *REQUIREMENTS[topic]], check=True)
+        packages = ("--no-deps", *_missing(REQUIREMENTS[topic])) if topic in BORROWING else REQUIREMENTS[topic]
+        subprocess.run([*_PIP, "--upgrade", "--target", folder, *packages], check=True)
         stamp.write_text(wanted)
     return folder
+
+
+def _missing(requirements: Sequence[str]) -> list[str]:
+    """The pinned packages that the project's environment lacks for these requirements. Installs nothing."""
+    report = subprocess.run([*_PIP, "--dry-run", "--report", "-", *requirements], check=True, stdout=subprocess.PIPE)
+    return ["{name}=={version}".format(**package["metadata"]) for package in json.loads(report.stdout)["install"]]

@@ -127,7 +127,7 @@ async def measure_job(root: Path, kind: str, members: int, values: int, count: i
 @asynccontextmanager
 async def _linked(root: Path, members: int, values: int) -> AsyncIterator[Crew]:
     folder = root / "members"
-    arguments = [(_org(index), str(values), str(folder / _org(index))) for index in range(members)]
+    arguments = [(org_name(index), str(values), str(folder / org_name(index))) for index in range(members)]
     async with Crew(exchange.MODULE, arguments, root / "exchange.log") as crew:
         crew.tell({"members": [message["hello"] for message in await crew.gather("hello")]})
         await crew.gather("linked")
@@ -143,7 +143,7 @@ async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
         index, message = await crew.hear()
         match message:
             case {"submit": [str(method), str(payload)]}:
-                crew.tell({"call": [_org(index), method, payload]})
+                crew.tell({"call": [org_name(index), method, payload]})
             case {"trained": int(number)}:
                 rounds[number].trained += 1
                 if rounds[number].trained == members:
@@ -156,11 +156,12 @@ async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
                 if len(rounds[number].reports) == members:
                     crew.tell({"train": number + 1})
             case {"error": str(error)}:
-                raise ClusterError(f"{_org(index)} failed: {error}")
+                raise ClusterError(f"{org_name(index)} failed: {error}")
             case _:
-                raise ClusterError(f"unexpected message from {_org(index)}: {str(message)[:200]}")
+                raise ClusterError(f"unexpected message from {org_name(index)}: {str(message)[:200]}")
     return rounds[1:]
 
 
-def _org(index: int) -> str:
+def org_name(index: int) -> str:
+    """The name of a member."""
     return f"member-{index + 1:02}"

@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import json
 import os
 import shutil
 import sys
@@ -17,7 +16,7 @@ from node.base.errors import EXPLAINED
 from node.local.command import clusters_folder
 from node.local.signals import until_signalled
 from tests.tools.bench.growth import COUNT
-from tests.tools.bench.metrics import Metric, as_json, machine
+from tests.tools.bench.metrics import Metric, as_json, describe_machine, machine, results_file, save_json
 from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
 from tests.tools.bench.trees import TABLE
 
@@ -43,7 +42,7 @@ def _options(description: str) -> argparse.Namespace:
         choices=part_names(),
         help="the part to measure (default: all but those that take very long)",
     )
-    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the results to this JSON file")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="where to save the results (default: in build/bench)")
     parser.add_argument(
         "--count", type=int, default=COUNT, help=f"training rounds, tasks and transfers in `memory` (default: {COUNT})"
     )
@@ -57,30 +56,38 @@ def _options(description: str) -> argparse.Namespace:
 
 
 async def _run(options: argparse.Namespace) -> int:
-    console = Console()
-    taken_on = machine()
+    console, taken_on = Console(highlight=False, markup=False), machine()
+    path, unfinished = options.json or results_file(options.part or "all"), chosen_parts(options.part)
     found: list[Metric] = []
     skipped: dict[str, str] = {}
-    for name in chosen_parts(options.part):
+    console.print(f"{describe_machine(taken_on)}\nsaving results to {path}", soft_wrap=True)
+    while True:
+        save_json(path, {**as_json(found, taken_on), "skipped": skipped, "unfinished": unfinished})
+        if not unfinished:
+            return 0
+        name = unfinished.pop(0)
         if (reason := PARTS[name].why_skipped()) is not None:
             skipped[name] = reason
-            console.print(f"skipping {name}: {reason}", highlight=False, markup=False, soft_wrap=True)
+            console.print(f"skipping {name}: {reason}", soft_wrap=True)
             continue
-        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}", highlight=False)
-        root = clusters_folder() / f"bench-{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
-        root.mkdir(parents=True)
-        try:
-            async with asyncio.timeout(PARTS[name].seconds_max):
-                found += await PARTS[name].measure(Place(root, options.count, options.table))
-        except asyncio.CancelledError:
-            shutil.rmtree(root)
-            raise
-        # A part that failed leaves its folder behind, for the logs.
+        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}")
+        metrics = await _measure(name, options)
+        _show(console, metrics)
+        found += metrics
+
+
+async def _measure(name: str, options: argparse.Namespace) -> list[Metric]:
+    root = clusters_folder() / f"bench-{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+    root.mkdir(parents=True)
+    try:
+        async with asyncio.timeout(PARTS[name].seconds_max):
+            metrics = await PARTS[name].measure(Place(root, options.count, options.table))
+    except asyncio.CancelledError:
         shutil.rmtree(root)
-    _show(console, found)
-    if options.json is not None:
-        options.json.write_text(json.dumps({**as_json(found, taken_on), "skipped": skipped}, indent=2) + "\n")
-    return 0
+        raise
+    # A part that failed leaves its folder behind, for the logs.
+    shutil.rmtree(root)
+    return metrics
 
 
 def _show(console: Console, found: list[Metric]) -> None:

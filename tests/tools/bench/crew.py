@@ -7,8 +7,10 @@ are the machine's monotonic clock, which all processes share.
 import asyncio
 import json
 import os
+import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -25,11 +27,17 @@ Message = dict[str, Any]
 class Crew:
     """Workers 0, 1, ... of one module each; `async with` starts and ends them."""
 
-    def __init__(self, module: str, arguments: Sequence[Sequence[str]], log: Path) -> None:
-        """One process per element of `arguments`; what they write on stderr goes to the file `log`."""
+    def __init__(
+        self, module: str, arguments: Sequence[Sequence[str]], log: Path, environment: Mapping[str, str] | None = None
+    ) -> None:
+        """One process per element of `arguments`; what they write on stderr goes to the file `log`.
+
+        They inherit this process's environment, and `environment` is added.
+        """
         self._module = module
         self._arguments = arguments
         self._log = log
+        self._environment = {**os.environ, **(environment or {})}
         self._processes: list[asyncio.subprocess.Process] = []
         self._readers: list[asyncio.Task[None]] = []
         self._heard: asyncio.Queue[tuple[int, Message | None]] = asyncio.Queue()
@@ -47,6 +55,11 @@ class Crew:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self._stop()
+
+    @property
+    def pids(self) -> list[int]:
+        """The workers' process ids."""
+        return [process.pid for process in self._processes]
 
     def tell(self, message: Message, index: int | None = None) -> None:
         """Say something to one worker, or to all."""
@@ -77,6 +90,7 @@ class Crew:
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", self._module, *arguments),
                 cwd=ROOT,
+                env=self._environment,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=log,
@@ -93,19 +107,19 @@ class Crew:
         self._heard.put_nowait((index, None))
 
     async def _stop(self) -> None:
-        """A closed stdin ends a worker; kill what does not end in time."""
+        """A closed stdin ends a worker; kill what does not end in time, and any children that it leaves."""
         for reader in self._readers:
             reader.cancel()
         for process in self._processes:
             assert process.stdin is not None, "workers have a pipe as stdin"
             process.stdin.close()
         for process in self._processes:
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(STOP_S_MAX):
                     await process.wait()
-            except TimeoutError:
-                process.kill()
-                await process.wait()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
 
 
 class Worker:

@@ -35,6 +35,7 @@ from node.local.screen import Screen
 from node.local.signals import until_signalled
 from node.operator.shapes import JobSummary
 from tests.tools.bench.boosting import boosting_score
+from tests.tools.bench.metrics import describe_machine, machine, results_file, save_json
 
 POLL_S = 2.0
 """Polling more often would take CPU time from the daemons."""
@@ -89,7 +90,7 @@ def declare_codes(job: dict, split: Split) -> None:
 
 
 def main(description: str) -> None:
-    """Parse the options, and print one row of scores per table."""
+    """Parse the options, and print and save one row of scores per table."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("tables", nargs="+", metavar="TABLE", help="a built-in scenario, or FOLDER:LABEL")
     parser.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2], help="default: 0 1 2")
@@ -104,12 +105,16 @@ def main(description: str) -> None:
 
 
 async def _run(options: argparse.Namespace) -> int:
+    path, taken_on, rows = results_file("drafts"), machine(), []
+    print(f"{describe_machine(taken_on)}\nsaving results to {path}", file=sys.stderr)
     print("| table | federated | boosting, largest member alone | boosting, centralized | each seed |", flush=True)
     for table in options.tables:
         root = root_of(None, "bench-drafts")
         folder, _, label = table.partition(":")
         split = split_in(Path(folder), label) if label else scenario_split(root, table)
-        print(await _measure(root, merged(root, split, options.members or len(split.members)), options), flush=True)
+        rows.append(await _measure(root, merged(root, split, options.members or len(split.members)), options))
+        print(rows[-1], flush=True)
+        save_json(path, {"machine": taken_on, "options": vars(options), "rows": rows})
         # A run that failed leaves its folder behind, for the logs.
         shutil.rmtree(root)
     return 0

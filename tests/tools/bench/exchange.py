@@ -33,16 +33,13 @@ from node.engine.training import TrainingEngine
 from node.learning.spec.job import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
-    LEAF_VALUES_MAX,
     TRAINING,
     Aggregation,
-    AggregationTerms,
     Approve,
     ApproveSecure,
     JobState,
     JobTerms,
     JobView,
-    LeafTerms,
     Phase,
     Rule,
     job,
@@ -50,9 +47,10 @@ from node.ledger.contracts.training import (
 )
 from node.ml.ports import Trained
 from node.testing.contract_bench import ContractBench
-from tests.tools.bench.bare import BareButterfly
+from tests.tools.bench.bare import BareButterfly, Vector
 from tests.tools.bench.crew import Message, Worker
 from tests.tools.bench.wire import identity
+from tests.tools.proposals import proposal
 from tests.tools.training import FakeLearner, FileRows
 
 MODULE = "tests.tools.bench.exchange"
@@ -69,6 +67,11 @@ KINDS = {
 }
 CHANGE_VALUES = 100_003
 """A learner's change repeats after this many values, so that it takes no memory worth counting."""
+
+
+def change_of(org: str) -> Vector:
+    """What a member adds to the model in each round, repeated to the model's size."""
+    return FakeLearner(org, CHANGE_VALUES).update(0)
 
 
 class Acquaintances:
@@ -101,7 +104,7 @@ class GatedLearner(FakeLearner):
 
     def __init__(self, org: OrgId, length: int, say: Callable[[Message], None]) -> None:
         super().__init__(org, length)
-        self.change = FakeLearner(org, CHANGE_VALUES).update(0)
+        self.change = change_of(org)
         self.may_train = defaultdict[int, asyncio.Event](asyncio.Event)
         self.may_return = defaultdict[int, asyncio.Event](asyncio.Event)
         self._say = say
@@ -263,8 +266,7 @@ class BenchMember:
         terms = JobTerms(
             "bench", "a bench", (), rounds, 2 * len(orgs) // 3 + 1, b"{}", progress_deadline_ms=DEADLINE_MS
         )
-        proposal = AggregationTerms(LeafTerms(terms, LEAF_VALUES_MAX, None), aggregation)
-        self._job, _ = self._bench.call(orgs[0], "propose-with-aggregation", proposal)
+        self._job, _ = self._bench.call(orgs[0], *proposal(terms, aggregation))
         self._spawn(self._engine.run())
         self._spawn(self._approve(aggregation))
 

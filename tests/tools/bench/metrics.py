@@ -1,8 +1,13 @@
 """The results of a part of the benchmark, and their JSON form."""
 
+import _hashlib
+import ctypes
+import json
 import math
 import os
 import platform
+import re
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,8 +16,12 @@ from typing import Any
 import psutil
 
 from node.base.machine import usable_cores
+from tests.tools import ROOT
 
 BYTES_PER_MB = 1 << 20
+_OPENSSL_CPU_INFO = 9
+_SHA_BITS = {r"OPENSSL_ia32cap=0x\w+:(0x\w+)": 29, r"OPENSSL_armcap=(0x\w+)": 4}
+"""Where OpenSSL reports the instructions for SHA-256, on x86 and on ARM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +64,52 @@ def machine() -> dict[str, Any]:
     """What the metrics were taken on."""
     return {
         "cpu": _cpu_name(),
+        "sha_extensions": uses_sha_extensions(),
+        "openssl_ia32cap": os.environ.get("OPENSSL_ia32cap"),  # noqa: SIM112 OpenSSL's spelling
         "cores": usable_cores(),
         "memory": round(psutil.virtual_memory().total / BYTES_PER_MB),
         "python": platform.python_version(),
         "platform": platform.platform(),
         "load_1min": round(os.getloadavg()[0], 2),
     }
+
+
+def uses_sha_extensions() -> bool | None:
+    """Whether `hashlib` uses the CPU's SHA instructions, which `OPENSSL_ia32cap` can disable. None if unknown."""
+    try:
+        version = ctypes.CDLL(_hashlib.__file__).OpenSSL_version
+    except (AttributeError, OSError):
+        # OpenSSL is linked statically.
+        return None
+    version.restype = ctypes.c_char_p
+    for pattern, bit in _SHA_BITS.items():
+        if capabilities := re.search(pattern, version(_OPENSSL_CPU_INFO).decode()):
+            return bool(int(capabilities[1], 16) >> bit & 1)
+    return None
+
+
+def describe_machine(machine: Mapping[str, Any]) -> str:
+    """One line about the CPU."""
+    sha = {True: "in use", False: "not in use", None: "unknown"}[machine["sha_extensions"]]
+    return f"{machine['cpu']}, {machine['cores']} cores, SHA extensions {sha}"
+
+
+def save_json(path: Path, content: Mapping[str, Any]) -> None:
+    """Replace the file in one step, so that an interruption leaves its previous version. Raises `OSError`."""
+    text = json.dumps(content, indent=2) + "\n"
+    if path.is_symlink() or (path.exists() and not path.is_file()):
+        # Such as /dev/stdout, which must not be replaced.
+        path.write_text(text)
+        return
+    path.parent.mkdir(parents=True, exist_ok=True)
+    partial = path.with_name(f"{path.name}.partial")
+    partial.write_text(text)
+    partial.replace(path)
+
+
+def results_file(name: str) -> Path:
+    """Where a run saves its results by default."""
+    return ROOT / "build" / "bench" / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}.json"
 
 
 def as_json(found: Sequence[Metric], machine: Mapping[str, Any]) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.namespaces import why_unavailable
+from tests.tools.bench.peers import PEERS_METRICS, measure_peers
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
 from tests.tools.bench.privacy_units import UNIT_METRICS, measure_units
@@ -197,6 +198,7 @@ PARTS: Mapping[str, Benchmark] = {
         seconds_max=400,
     ),
     "averaging": Benchmark(AVERAGING_METRICS, lambda place: measure_averaging(place.root), seconds_max=900),
+    "peers": Benchmark(PEERS_METRICS, lambda place: measure_peers(place.root), seconds_max=900, on_request=True),
     "scaling": Benchmark(
         SCALING_METRICS, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
     ),

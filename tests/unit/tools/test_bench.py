@@ -3,7 +3,10 @@
 import asyncio
 import json
 import math
+import platform
+import sys
 from argparse import Namespace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -11,14 +14,17 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
+from node.local.processes import ClusterError
 from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.tools.bench.bare import _chunks
 from tests.tools.bench.command import _run
 from tests.tools.bench.consensus import ORGS, TRANSACTION_BYTES, registration, transaction_bytes
+from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import copy_seconds, sync_seconds
 from tests.tools.bench.growth import growth
-from tests.tools.bench.metrics import Metric, as_json, machine, percentile, ratio
-from tests.tools.bench.parts import PARTS, chosen_parts
+from tests.tools.bench.metrics import Metric, as_json, machine, percentile, ratio, uses_sha_extensions
+from tests.tools.bench.parts import PARTS, Benchmark, chosen_parts
+from tests.tools.bench.peers import _correct_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.syncs import count_syncs
 from tests.tools.bench.traffic import _messages_per_block, ideal_messages
@@ -85,7 +91,7 @@ def test_json_holds_machine_flat_figures_and_raw_numbers():
 
     content = json.loads(json.dumps(as_json(found, machine())))
 
-    assert {"cpu", "cores", "memory", "python", "platform"} <= set(content["machine"])
+    assert {"cpu", "sha_extensions", "cores", "memory", "python", "platform"} <= set(content["machine"])
     assert content["machine"]["cores"] >= 1
     assert content["figures"] == {"x_over_y": 2.0, "z_mb": 91.5}
     assert content["raw"] == {"x_over_y": {"x_ms": 4.0, "y_ms": 2.0}, "z_mb": {}}
@@ -129,6 +135,7 @@ def test_the_parts_give_the_figures_that_were_promised():
             "trimmed_over_plain",
             "peak_memory_over_model",
         ),
+        "peers": ("averaging_over_hivemind", "secure_over_hivemind"),
         "scaling": tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in (4, 8, 16)),
         "tables": ("table_speed_over_pyarrow", "table_mb"),
         "gigabyte": ("table_speed_over_pyarrow", "table_mb"),
@@ -165,6 +172,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
         not in (
             *memory,
             "scenarios",
+            "peers",
             "scaling",
             "gigabyte",
             "sources",
@@ -197,6 +205,69 @@ def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monk
     reason = "its program runs in the sandbox, and bubblewrap is not installed"
     assert f"skipping training-mlp: {reason}" in capsys.readouterr().out
     assert json.loads(options.json.read_text())["skipped"] == {"training-mlp": reason}
+
+
+def test_an_interrupted_run_has_printed_and_saved_its_finished_parts(monkeypatch, tmp_path, capsys):
+    async def finish(place):
+        return [Metric("first_s", 1.25, {"raw_s": 2.5})]
+
+    async def interrupt(place):
+        raise asyncio.CancelledError
+
+    monkeypatch.setitem(PARTS, "trial-first", Benchmark(("first_s",), finish))
+    monkeypatch.setitem(PARTS, "trial-second", Benchmark(("second_s",), interrupt))
+    options = Namespace(part="trial", json=tmp_path / "figures.json", count=1, table="")
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(_run(options))
+
+    saved = json.loads(options.json.read_text())
+    assert (saved["figures"], saved["unfinished"]) == ({"first_s": 1.25}, ["trial-second"])
+    assert "1.25" in capsys.readouterr().out
+
+
+@pytest.mark.skipif((sys.platform, platform.machine()) != ("linux", "x86_64"), reason="needs Linux on x86")
+@pytest.mark.parametrize("is_masked", [False, True])
+async def test_workers_use_sha_extensions_unless_they_are_masked(monkeypatch, tmp_path, is_masked):
+    if uses_sha_extensions() is None:
+        pytest.skip("this Python links OpenSSL statically")
+    (tmp_path / "probe.py").write_text(
+        "import json\nfrom tests.tools.bench.metrics import machine\nprint(json.dumps(machine()), flush=True)"
+    )
+    monkeypatch.setenv("OPENSSL_ia32cap", ":~0x20000000" if is_masked else ":~0x0")
+    has_extensions = "sha_ni" in (await asyncio.to_thread(Path("/proc/cpuinfo").read_text)).split()
+
+    async with Crew("probe", [()], tmp_path / "log", {"PYTHONPATH": str(tmp_path)}) as crew:
+        _, reported = await crew.hear()
+
+    assert reported["sha_extensions"] is (has_extensions and not is_masked)
+
+
+SCRIPTED_PEER = """
+import itertools, json, sys, time
+errors = itertools.cycle(map(float, sys.argv[1:]))
+for line in sys.stdin:
+    (word,) = json.loads(line)
+    print(json.dumps({word: next(errors) if word == "check" else time.monotonic()}), flush=True)
+"""
+
+
+async def rounds_with_errors(folder, *errors):
+    """Conduct one peer that is always right, and one whose averages have these errors in turn."""
+    (folder / "peer.py").write_text(SCRIPTED_PEER)
+    async with Crew("peer", [("0",), errors], folder / "log", {"PYTHONPATH": str(folder)}) as crew:
+        return await _correct_rounds(crew, [[]])
+
+
+async def test_a_round_with_a_wrong_average_is_counted_instead_of_timed(tmp_path):
+    rounds, wrong = await rounds_with_errors(tmp_path, "0.25", "nan", *["1e-7"] * ROUNDS)
+
+    assert (len(rounds), wrong) == (ROUNDS, 2)
+
+
+async def test_a_peer_whose_average_is_always_wrong_fails_the_benchmark(tmp_path):
+    with pytest.raises(ClusterError, match="hivemind's average was wrong"):
+        await rounds_with_errors(tmp_path, "0.25")
 
 
 def test_syncs_are_those_of_votes_and_blocks_without_checkpoints():

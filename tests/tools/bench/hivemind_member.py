@@ -1,0 +1,106 @@
+"""One hivemind peer of the part `peers`, which `Crew` runs as `python -m MODULE INDEX VALUES CHANGES`.
+
+`CHANGES` is a .npy file with a row per member: what it adds to the model in each round, repeated to the model's size.
+hivemind forks, so this process has no event loop and imports nothing from Lepton.
+"""
+
+import json
+import os
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import hivemind
+import numpy as np
+import torch
+from hivemind.averaging.control import AveragingStage
+
+LOOPBACK_ONLY = {
+    "host_maddrs": ["/ip4/127.0.0.1/tcp/0"],
+    "use_ipfs": False,
+    "use_relay": False,
+    "use_auto_relay": False,
+    "auto_nat": False,
+    # By default, it searches the local network for a router.
+    "nat_port_map": False,
+}
+TENSOR_VALUES = 1 << 20
+"""hivemind applies the average tensor by tensor, so a single large one would cost it time and memory."""
+STEP_S_MAX = 300
+POLL_S = 0.01
+
+
+class Peer:
+    """A `DecentralizedAverager` with its DHT node. Each method answers one message of the conductor."""
+
+    def __init__(self, index: int, values: int, changes: np.ndarray, opened: ExitStack) -> None:
+        self._index = index
+        self._values = values
+        self._changes = changes
+        self._opened = opened
+
+    def join(self, peers: list[str]) -> list[str]:
+        """Start, and return this peer's addresses."""
+        dht = hivemind.DHT(peers, start=True, **LOOPBACK_ONLY)
+        self._opened.callback(dht.shutdown)
+        tensors = [torch.zeros(min(TENSOR_VALUES, self._values - at)) for at in range(0, self._values, TENSOR_VALUES)]
+        count = len(self._changes)
+        self._averager = hivemind.DecentralizedAverager(
+            tensors,
+            dht,
+            start=True,
+            prefix="bench",
+            target_group_size=count,
+            min_group_size=count,
+            allow_state_sharing=False,
+        )
+        self._opened.callback(self._averager.shutdown)
+        return [str(address) for address in dht.get_visible_maddrs()]
+
+    def train(self, number: int) -> None:
+        """Change the exact model of the previous round, and wait until the group has formed."""
+        for values, trained in self._beside(self._exact(number - 1) + self._changes[self._index]):
+            values[:] = trained
+        self._step = self._averager.step(timeout=STEP_S_MAX, require_trigger=True, wait=False)
+        while self._step.stage is not AveragingStage.AWAITING_TRIGGER:
+            if self._step.done():
+                raise RuntimeError("hivemind formed no group") from self._step.exception()
+            time.sleep(POLL_S)
+
+    def average(self, _number: int) -> float:
+        """Run the all-reduce, and return when it ended."""
+        self._step.allow_allreduce()
+        self._step.result(STEP_S_MAX)
+        return time.monotonic()
+
+    def check(self, number: int) -> float:
+        """The largest difference from the exact model after `number` rounds."""
+        return float(np.max([np.abs(values - exact).max() for values, exact in self._beside(self._exact(number))]))
+
+    def _exact(self, number: int) -> np.ndarray:
+        return number * self._changes.mean(axis=0, dtype=np.float64)
+
+    def _beside(self, pattern: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
+        """Each tensor, with its part of the repeated pattern."""
+        with self._averager.get_tensors() as tensors:
+            for at, tensor in enumerate(tensors):
+                yield tensor.numpy(), np.resize(np.roll(pattern, -at * TENSOR_VALUES), len(tensor))
+
+
+def main(index: int, values: int, changes: np.ndarray) -> None:
+    """Answer the conductor until it is gone."""
+    # The members share the cores, so idle OpenMP threads would spin at the others' expense.
+    torch.set_num_threads(1)
+    answers = os.dup(1)
+    os.dup2(2, 1)
+    with ExitStack() as opened:
+        peer = Peer(index, values, changes, opened)
+        methods = {"join": peer.join, "train": peer.train, "average": peer.average, "check": peer.check}
+        for line in sys.stdin:
+            ((name, argument),) = json.loads(line).items()
+            os.write(answers, json.dumps({name: methods[name](argument)}).encode() + b"\n")
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]), int(sys.argv[2]), np.load(sys.argv[3]))
