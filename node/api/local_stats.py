@@ -10,7 +10,7 @@ from node.analytics.data.choices import Choices, parse_choices
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import local_plan
-from node.analytics.data.reading import describe_suspected, read_rows
+from node.analytics.data.reading import describe_suspected, read_rows, with_missing_codes
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.spec.names import listed
@@ -105,7 +105,9 @@ class LocalStats(Queries):
 
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> Plan:
         uses = request.uses([*column_names(source, self._read_as), SITE])
-        draft = local_plan(source, self._read_as, [name for name, is_factor in uses.items() if is_factor])
+        # A missing code must not become a level.
+        read_as = with_missing_codes(source, self._read_as, self._choices)
+        draft = local_plan(source, read_as, [name for name, is_factor in uses.items() if is_factor])
         for name in uses:
             if name in draft.left_out:
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")

@@ -184,7 +184,8 @@ def approve(
     accept_range: Annotated[
         list[str] | None,
         typer.Option(
-            help="Accept this column even though most of its values are outside the job's range. May be repeated."
+            help="Accept this column even though most of its values are outside the job's range, or none is among its "
+            "categories. May be repeated."
         ),
     ] = None,
     missing: Missing = None,

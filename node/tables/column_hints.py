@@ -1,6 +1,6 @@
 """Matches the `--read-as` hints that name a column with the columns of a file."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 
@@ -16,13 +16,21 @@ class ColumnHints:
     missing: Mapping[str, Sequence[str]]
     excel_dates: frozenset[str]
 
-    def notes(self, columns: Sequence[str]) -> list[str]:
-        """Describe how these columns are read."""
-        codes = [(name, ", ".join(self.missing[name])) for name in columns if name in self.missing]
+    def notes(self, columns: Sequence[str], unmatched: Collection[tuple[str, str]]) -> list[str]:
+        """Describe how these columns are read. `unmatched` has (column, code) for the codes that no cell has."""
+        matched = {
+            name: [code for code in self.missing.get(name, ()) if (name, code) not in unmatched] for name in columns
+        }
         return [
-            *(f"read as missing in {name}: {listed}" for name, listed in codes),
+            *(f"read as missing in {name}: {', '.join(codes)}" for name, codes in matched.items() if codes),
+            *(describe_unmatched(name, code) for name, code in unmatched),
             *(f"numbers in {name} are read as Excel serial dates" for name in columns if name in self.excel_dates),
         ]
+
+
+def describe_unmatched(column: str, code: str) -> str:
+    """The note about a `--missing` option that has no effect."""
+    return f"no cell of {column} is {code!r}, so declaring it as missing has no effect"
 
 
 def resolve_hints(file: str, names: Sequence[str], read_as: ReadAs) -> ColumnHints:

@@ -4,6 +4,7 @@ The draft leaks information about the data, so it is written to a file and the o
 """
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +14,7 @@ import pyarrow.compute as pc
 from node.tables.errors import TableError
 from node.tables.reading import Rows
 from node.tables.typed import as_text, plain, typed
+from node.tables.value_labels import in_code_order
 
 TYPES = ("integer", "number", "boolean", "date", "time", "text")
 """The narrowest first."""
@@ -39,6 +41,8 @@ class DraftColumn:
     """Row count per distinct value; None if there are too many values."""
     meaning: str = ""
     """The file's description of the column."""
+    value_labels: Mapping[float | str, str] = field(default_factory=dict)
+    """The label of each code, if the cells are value labels."""
 
     @property
     def type(self) -> str:
@@ -47,12 +51,12 @@ class DraftColumn:
 
     @property
     def categories(self) -> tuple[str, ...]:
-        """The distinct values in ascending order if they are few enough to be categories; else empty."""
+        """The distinct values, sorted by value or by code, if they are few enough to be categories; else empty."""
         categories_max = {"text": CATEGORIES_MAX, "integer": CODES_MAX}.get(self.type, 0)
         if self.counts is None or not 0 < len(self.counts) <= categories_max or 2 * len(self.counts) > self.values:
             return ()
         if self.type == "text":
-            return tuple(sorted(self.counts))
+            return in_code_order(sorted(self.counts), self.value_labels)
         whole = {text.split(".")[0] for text in self.counts}
         # Only single digits count as codes: a few distinct amounts of money are not categories.
         return tuple(sorted(whole)) if len(whole) > 1 and all(len(digit) == 1 for digit in whole) else ()
@@ -72,7 +76,10 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     """
     if rows.broken is not None:
         raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it")
-    columns = {name: DraftColumn(name, meaning=rows.meanings.get(name, "")) for name in rows.names}
+    columns = {
+        name: DraftColumn(name, meaning=rows.meanings.get(name, ""), value_labels=rows.value_labels.get(name, {}))
+        for name in rows.names
+    }
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             _update_column(columns[name], plain(cells))

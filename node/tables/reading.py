@@ -100,7 +100,7 @@ def open_rows(
         *table.notes,
         *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),
         *_notes(notations, selected, read_as),
-        *hints.notes(selected),
+        *hints.notes(selected, _unmatched_codes(table, notations, selected, scan)),
         # Callers that pass `columns` know the types and report each invalid cell.
         *(
             f"column {name} is read as text: {why}"
@@ -255,6 +255,36 @@ def _scan(table: RawTable, hints: ColumnHints) -> _Scan:
     return scan
 
 
+def _unmatched_codes(
+    table: RawTable, notations: Mapping[str, Notation], columns: Sequence[str], scan: _Scan
+) -> list[tuple[str, str]]:
+    """(column, code) for each declared code that no cell has. Reads only until it has seen them all."""
+    declared = [(name, code) for name in columns for code in scan.hints.missing.get(name, ())]
+    pending = [pair for pair in declared if pair not in table.applied_codes]
+    if not pending:
+        return []
+    part = table.select(tuple(dict(pending))) if table.select else table
+
+    def occurs(cells: Any, name: str, code: str) -> bool:
+        if without_codes(cells, [code], is_standard_form=False).null_count > cells.null_count:
+            return True
+        cells = to_standard_form(scan.without_codes(name, cells), notations[name])
+        return bool(without_codes(cells, [code]).null_count > cells.null_count)
+
+    for batch in part.batches():
+        cells = _data_rows(table, batch, scan).cells
+        pending = [(name, code) for name, code in pending if not occurs(cells[part.names.index(name)], name, code)]
+        if not pending:
+            break
+    return pending
+
+
+def _data_rows(table: RawTable, batch: Batch, scan: _Scan) -> Batch:
+    """The batch without empty rows, totals and footnotes."""
+    non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
+    return slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
+
+
 def _batches(
     table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], scan: _Scan, dates: Mapping[str, str]
 ) -> Iterator[Batch]:
@@ -265,8 +295,7 @@ def _batches(
     empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in table.names], names=table.names)
     first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
-        non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
-        non_empty = slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
+        non_empty = _data_rows(table, batch, scan)
         columns = []
         for index, name in zip(indices, names, strict=True):
             cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(index)), notations[name])

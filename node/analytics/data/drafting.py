@@ -53,6 +53,7 @@ from node.tables import DraftColumn, Rows, TableSource, as_text, find_missing_co
 from node.tables.identifiers import is_named_as_count, why_code, why_identifier
 from node.tables.matching import name_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.value_labels import PLACE_WORDS, in_code_order
 
 SHARED_LEVELS_MAX = 12
 """A column with more levels is left out if some are rare: every site would need an amendment for it."""
@@ -73,8 +74,6 @@ _WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
 """As in `deaths_30_days`, which is not a time."""
 _TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
 _MEASUREMENT_WORDS = frozenset({"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"})
-_PLACE_WORDS = frozenset({"state", "county", "city", "region", "country", "district", "province", "zip", "postcode"})
-_PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
 
 
@@ -144,17 +143,10 @@ def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entr
     for name in rows.names:
         cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
         why_not = _why_unusable(name, cells, rows.types[name])
-        entries[name] = _Entry(None, why_not) if why_not else judge(_summarize(name, cells))
-        entries[name] = _with_event_last(entries[name], rows.value_labels.get(name, {}))
+        entries[name] = (
+            _Entry(None, why_not) if why_not else judge(_summarize(name, cells, rows.value_labels.get(name, {})))
+        )
     return rows, entries
-
-
-def _with_event_last(entry: _Entry, labels: Mapping[float | str, str]) -> _Entry:
-    """Order the value labels of 0 and 1 by code. The second level is the event, so "Died" must follow "Survived"."""
-    column = entry.column
-    if isinstance(column, CategoricalColumn) and set(labels) == {0, 1} and set(column.levels) == set(labels.values()):
-        return replace(entry, column=column.model_copy(update={"levels": tuple(dict.fromkeys((labels[0], labels[1])))}))
-    return entry
 
 
 def _draft(
@@ -194,12 +186,12 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     return ""
 
 
-def _summarize(name: str, cells: Any) -> _Column:
+def _summarize(name: str, cells: Any, labels: Mapping[float | str, str]) -> _Column:
     numbers, at = parse_numbers(cells)
     invalid = pc.value_counts(as_text(cells.take(at)))
     texts = Counter(dict(zip(invalid.field("values").to_pylist(), invalid.field("counts").to_pylist(), strict=True)))
     kind = "text" if texts else "number" if (np.abs(numbers - np.rint(numbers)) > 0).any() else "integer"
-    info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind])
+    info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind], value_labels=labels)
     return _Column(info, cells, numbers, texts, *_levels(cells))
 
 
@@ -217,7 +209,8 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
         )
     if not counts or not all(map(is_name, counts)):
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
-    return _Entry(CategoricalColumn(levels=_pair(counts) or in_r_order(counts), missing=tuple(markers)))
+    levels = in_code_order(_pair(counts) or in_r_order(counts), column.info.value_labels)
+    return _Entry(CategoricalColumn(levels=levels, missing=tuple(markers)))
 
 
 def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
@@ -298,7 +291,7 @@ def _numeric(
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
     common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
-    levels = _pair(counts) or in_r_order(common)
+    levels = in_code_order(_pair(counts) or in_r_order(common), column.value_labels)
     rare = [] if _pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
         return _Entry(None, "free text, or too many rare values")
@@ -307,7 +300,7 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     if (
         not 1 < len(counts) <= DIGIT_LEVELS_MAX
         and not _pair(counts)
-        and _PLACE_WORDS & set(name_words(column.name)[-1:])
+        and PLACE_WORDS & set(name_words(column.name)[-1:])
     ):
         return _Entry(None, "other sites probably have other places; to use it, declare the levels of all sites")
     coded_rows = sum(rows for code, rows in markers.items() if as_number(code) is not None)
@@ -315,9 +308,10 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
     comment = "; ".join(notes)
     if rare:
+        every = in_code_order(in_r_order(counts), column.value_labels)
         notes.append(
             f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
-            f"avoid an amendment by writing: levels = {json.dumps(in_r_order(counts), ensure_ascii=False)}"
+            f"avoid an amendment by writing: levels = {json.dumps(every, ensure_ascii=False)}"
         )
     entry = CategoricalColumn(levels=levels, missing=codes)
     return _Entry(entry, comment, column.missing + markers.total(), notes)

@@ -28,6 +28,7 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import LISTED_MAX, closest, listed
 from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.base.table_formats import STATISTICAL_KINDS
 from node.tables import (
     Rows,
     SuspectedCode,
@@ -41,7 +42,10 @@ from node.tables import (
     plain,
     typed,
 )
+from node.tables.column_hints import describe_unmatched
+from node.tables.matching import match_names
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.value_labels import why_coded_differently
 
 UNDECLARED_CODE = -2
 PROBLEMS_MAX = 20
@@ -121,8 +125,10 @@ class NumberReader:
 class LevelReader:
     """Collects a categorical column, batch by batch."""
 
-    def __init__(self, name: str, column: CategoricalColumn, codes: Sequence[str], rows: int) -> None:
-        self.name, self.column = name, column
+    def __init__(
+        self, name: str, column: CategoricalColumn, codes: Sequence[str], rows: int, labels: Mapping[float | str, str]
+    ) -> None:
+        self.name, self.column, self.labels = name, column, labels
         self.values = np.full(rows, MISSING_CODE, np.int16)
         self.coded: Counter[str] = Counter()
         """The number of rows with each missing code."""
@@ -152,7 +158,21 @@ class LevelReader:
                     self.undeclared[text] += counts[at]
         self.values[start : start + len(rows)] = table[indices]
 
+    def coding_problem(self) -> str:
+        """What to do if the values are probably other names for the levels, such as 1 and 2 for male and female."""
+        name, levels = self.name, self.column.levels
+        why = why_coded_differently(name, levels, self.undeclared, is_labelled=bool(self.labels))
+        if not why or (self.values >= 0).any():
+            return ""
+        return (
+            f"{name}: none of your {_levels(list(self.undeclared))} is in the study, which has {listed(levels)}; "
+            f"{why}. Recode them with `lepton data convert`, or pass {option('--omit', name)} to take part without the "
+            f"column. Only if they are different categories, run: lepton study amend {option('--level', name, 'LEVEL')}"
+        )
+
     def problems(self, k: int) -> list[str]:
+        if problem := self.coding_problem():
+            return [problem]
         name, problems = self.name, []
         codes = [text for text in self.undeclared if means_missing(text, self.column)]
         common = [text for text, rows in self.undeclared.items() if rows >= k and text not in codes]
@@ -216,6 +236,8 @@ def read_rows(
         kept &= ~is_undeclared
         frame.codes[name][is_undeclared] = MISSING_CODE
     notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
+    if source.kind not in STATISTICAL_KINDS:
+        notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
     return SiteRows(frame, kept, tuple(notes), suspected_codes(readers, choices, read_as))
 
 
@@ -240,7 +262,14 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     for name in (*choices.missing, *choices.real, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
     wanted = [name for name in plan.columns if name not in choices.omit]
-    texts = {name: column.levels for name, column in plan.columns.items() if isinstance(column, CategoricalColumn)}
+    texts = {
+        name: (*column.levels, *(code for code in column.missing if as_number(code) is not None))
+        for name, column in plan.columns.items()
+        if isinstance(column, CategoricalColumn)
+    }
+    if source.kind in STATISTICAL_KINDS:
+        # Only the file's reader sees both the codes and their labels.
+        read_as = with_missing_codes(source, read_as, choices)
     rows = open_rows(source, columns=wanted, texts=texts, only=True, read_as=read_as)
     require_readable(rows, source)
     readers: dict[str, Reader] = {}
@@ -249,7 +278,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
         if isinstance(column, NumericColumn):
             readers[name] = NumberReader(name, column, codes, rows.count)
         else:
-            readers[name] = LevelReader(name, column, codes, rows.count)
+            readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}))
     start = 0
     for batch in rows.batches:
         if start + len(batch.rows) <= rows.count:
@@ -262,6 +291,15 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     for reader in readers.values():
         reader.values = reader.values[:start]
     return replace(rows, count=start), readers
+
+
+def with_missing_codes(source: TableSource, read_as: ReadAs, choices: Choices) -> ReadAs:
+    """Add the site's own missing codes as hints, for the columns that the file has."""
+    if not choices.missing:
+        return read_as
+    names = match_names(list(choices.missing), column_names(source, read_as))
+    hints = [(own, code) for own, name in names.items() for code in choices.missing[name]]
+    return replace(read_as, missing=(*read_as.missing, *hints))
 
 
 def require_readable(rows: Rows, source: TableSource) -> None:
@@ -320,6 +358,11 @@ def _code_notes(reader: Reader) -> list[str]:
     return [
         f"{reader.name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()
     ]
+
+
+def _unmatched(reader: Reader, codes: Sequence[str]) -> list[str]:
+    matched = set(map(spelling_key, +reader.coded))
+    return [describe_unmatched(reader.name, code) for code in codes if spelling_key(code) not in matched]
 
 
 def rows_text(rows: int) -> str:

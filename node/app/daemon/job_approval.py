@@ -9,7 +9,8 @@ from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows, archive_selection, read_selection
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, changes_rows, commit_data, keep
+from node.app.folder.formats import raise_folder_format
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
@@ -105,6 +106,7 @@ class Approvals:
             salt = self._entropy.bytes(SALT_BYTES)
         committed = await asyncio.to_thread(commit_data, path, data, salt)
         committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
+        await self._mark_folder(hints)
         await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
         await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "", self._org)
@@ -130,6 +132,7 @@ class Approvals:
             path = await self._rows.choose(job.id, selection)
             await self._require_no_bypass(path, (data,))
             statistics = await self._statistics(job, path, data, accept_range, hints)
+            await self._mark_folder(hints)
             await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
@@ -210,6 +213,10 @@ class Approvals:
         return replace(
             statistics, notes=(*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
         )
+
+    async def _mark_folder(self, hints: Hints) -> None:
+        if changes_rows(hints.read_as):
+            await asyncio.to_thread(raise_folder_format, self._folder)
 
     async def _delete_earlier_outputs(self, job: JobView) -> tuple[str, ...]:
         """An earlier attempt may have used other data, which the program must not carry into the job."""

@@ -5,7 +5,6 @@ symbolic link, which is deleted when the job ends or the grant to train on the d
 """
 
 import asyncio
-import json
 import os
 import shutil
 import tempfile
@@ -15,7 +14,14 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.app.folder.commitments import FileCommitment, commit_data, parse_commitment, parse_lists
+from node.app.folder.commitments import (
+    WITH_HINTS,
+    FileCommitment,
+    commit_data,
+    encode_record,
+    parse_commitment,
+    parse_lists,
+)
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.documents import read_object
@@ -145,7 +151,7 @@ class ApprovedRows:
     async def keep(self, job: Digest, chosen: SelectedDataSet) -> None:
         """Persist the selection across daemon restarts. Raises `OSError`."""
         root = None if chosen.root is None else chosen.root.hex()
-        content = json.dumps(
+        content = encode_record(
             {
                 "data": chosen.data,
                 "number": chosen.number,
@@ -154,7 +160,7 @@ class ApprovedRows:
                 "opaque": chosen.is_opaque,
                 "read_as": chosen.read_as,
             }
-        ).encode()
+        )
         directory = self._folder.approvals
         await asyncio.to_thread(make_private_folder, directory)
         await asyncio.to_thread(archive_selection, directory, job)
@@ -313,6 +319,7 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
     path = approvals / f"{name}.json"
     try:
         content = read_object(path.read_bytes())
+        content = dict(content.get(WITH_HINTS, content))
         if "number" not in content:
             return parse_commitment(content)
         root = content.get("root")

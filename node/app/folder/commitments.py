@@ -8,7 +8,7 @@ import hashlib
 import json
 import os
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,8 @@ from node.programs.extra_files import digest_of
 
 SALT_BYTES = 32
 FOLDERS_CACHED_MAX = 64
+WITH_HINTS = "with_hints"
+"""The key under which a record with hints is nested. A release that would ignore them then fails to read it."""
 
 _folder_digests: dict[bytes, bytes] = {}
 """The digests of folders' contents, by the digest of their files' metadata. Every round checks its folder again."""
@@ -83,7 +85,17 @@ def keep(folder: Path, name: str, committed: FileCommitment) -> None:
         "notes": committed.notes,
         "read_as": committed.read_as,
     }
-    write_atomically(folder / f"{name}.json", json.dumps(content).encode(), mode=PRIVATE_MODE)
+    write_atomically(folder / f"{name}.json", encode_record(content), mode=PRIVATE_MODE)
+
+
+def changes_rows(read_as: Sequence[str]) -> bool:
+    """Whether a table could be read differently without these hints."""
+    return not all(hint.startswith("real=") for hint in read_as)
+
+
+def encode_record(content: Mapping[str, Any]) -> bytes:
+    """The file that records an approval's data."""
+    return json.dumps({WITH_HINTS: content} if changes_rows(content["read_as"]) else content).encode()
 
 
 def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:

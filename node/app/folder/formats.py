@@ -5,7 +5,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from node.app.folder.settings import FOLDER_TAG, Folder, check_folder_format
+from node.app.folder.settings import FIRST_FOLDER_TAG, FOLDER_TAG, Folder, check_folder_format
 from node.base.codec import DecodeError
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -48,9 +48,14 @@ def require_supported_formats(folder: Folder) -> None:
 
 
 def record_folder_format(folder: Folder) -> None:
-    """Mark a supported folder with this release's format, which older releases check. Raises `OSError`."""
-    if not folder.format.exists() or folder.format.read_bytes() != FOLDER_TAG:
-        write_atomically(folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
+    """Mark a supported folder with its format, which older releases check. Raises `OSError`."""
+    if not folder.format.exists() or folder.format.read_bytes() not in (FIRST_FOLDER_TAG, FOLDER_TAG):
+        write_atomically(folder.format, FIRST_FOLDER_TAG, mode=PRIVATE_MODE)
+
+
+def raise_folder_format(folder: Folder) -> None:
+    """Keep older releases out, before storing an approval that they would misread. Raises `OSError`."""
+    write_atomically(folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
 
 
 def _check_ledger(path: Path) -> None:

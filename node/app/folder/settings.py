@@ -54,7 +54,9 @@ from node.programs.output_folder import OUTPUTS_FOLDER
 from node.programs.quota import QUOTA_MB
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 1\n"
+FOLDER_TAG = b"lepton folder 2\n"
+"""The latest format. A folder gets it with the first approval that has reading hints, such as `--missing`."""
+FIRST_FOLDER_TAG = b"lepton folder 1\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 

@@ -2,6 +2,7 @@
 
 import numpy as np
 
+from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.table import MISSING, Rows
 from node.learning.spec.columns import Categorical
 from node.learning.spec.open_categories import (
@@ -14,6 +15,7 @@ from node.learning.spec.open_categories import (
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Perceptron, Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.tables.value_labels import why_coded_differently
 
 _QUOTED_MAX = 3
 
@@ -61,6 +63,21 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             parts.append(f"{rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
         notes += [f"column {column.name}: {'; '.join(parts)}"] * bool(parts)
     return notes
+
+
+def coded_differently(recipe: Recipe, rows: Rows) -> dict[str, str]:
+    """Return a reason for each open column that seems to have other names for all categories, such as 1 for male."""
+    reasons = {}
+    for column in recipe.columns:
+        if not isinstance(column, Categorical) or not column.open:
+            continue
+        codes, name = rows.codes[column.name], column.name
+        if ((codes >= 0) & (codes < len(column.categories))).any():
+            continue
+        counts = rows.undeclared[name].counts(codes)
+        if why := why_coded_differently(name, column.categories, counts, is_labelled=name in rows.value_labelled):
+            reasons[name] = f"{NO_SHARED_CATEGORY}, such as {str(list(column.categories[:_QUOTED_MAX]))[1:-1]}: {why}"
+    return reasons
 
 
 def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:

@@ -236,7 +236,14 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
             if column.name not in label_columns(recipe):
                 del kept[column.name]
     labelled = parse_rows(recipe, (), _restored(kept, label_columns(recipe)), rows, labelled=True)
-    resident = replace(labelled, codes=codes, notes=tuple(all_notes), reading=file.opened.notes, undeclared=undeclared)
+    resident = replace(
+        labelled,
+        codes=codes,
+        notes=tuple(all_notes),
+        reading=file.opened.notes,
+        undeclared=undeclared,
+        value_labelled=frozenset(file.opened.value_labels),
+    )
     return with_exclusions(recipe, resident, is_labelled)
 
 

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from node.learning.data.additions import notes_on_additions
+from node.learning.data.additions import coded_differently, notes_on_additions
 from node.learning.data.codes import suspected_codes
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
@@ -77,7 +77,7 @@ def summarize(
         notes += _notes_on_classes(recipe, rows.labels)
     elif isinstance(recipe.model, Program):
         notes += _notes_on_units(recipe, rows.labels)
-    are_identical, outside, blobs = not recipe.uses_load_data, dict[str, str](), []
+    are_identical, outside, blobs = not recipe.uses_load_data, coded_differently(recipe, all_rows), []
     for part_recipe, part in parts:
         are_identical = are_identical and _are_identical(part)
         outside |= outside_recipe(part_recipe, part)

@@ -83,6 +83,8 @@ class Rows:
     """The hints that the file was read with. Any further pass over it needs the same."""
     kept: Mask | None = None
     """Which of the file's rows these are, if some were excluded because their label is missing."""
+    value_labelled: frozenset[str] = frozenset()
+    """The columns whose categories are the value labels of an SPSS or Stata file."""
     persons: pa.DictionaryArray | None = None
     """The id of each row's person, once `persons.with_persons` has read them for a job with a privacy unit."""
 
@@ -199,7 +201,10 @@ def collect_rows(
     kept = has_label(recipe, table) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
     parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), labelled=labelled)
-    return with_exclusions(recipe, replace(parsed, reading=opened.notes, read_as=tuple(read_as)), kept)
+    parsed = replace(
+        parsed, reading=opened.notes, read_as=tuple(read_as), value_labelled=frozenset(opened.value_labels)
+    )
+    return with_exclusions(recipe, parsed, kept)
 
 
 def has_label(recipe: Recipe, table: pa.Table) -> Mask:

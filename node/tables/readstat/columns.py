@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.tables.matching import fold
+from node.tables.missing_codes import is_customary_code
 from node.tables.readstat.dates import DateFormat, as_iso_text, is_in_range
 from node.tables.readstat.parser import Variable
 from node.tables.typed import typed
@@ -27,6 +28,8 @@ class Column:
     date: DateFormat | None
     missing_codes: Collection[str] = ()
     """What the user declared as missing: codes or labels."""
+    applied_codes: set[str] = field(default_factory=set)
+    """Those of them that `cleaned` has found."""
     has_values: bool = False
     is_whole: bool = True
     has_invalid_dates: bool = False
@@ -52,6 +55,8 @@ class Column:
                 for code in pc.unique(values).drop_null().to_pylist()
                 if _key(code) in declared or (code in labels and _key(labels[code]) in declared)
             ]
+            found = {_key(name) for code in codes for name in (code, labels.get(code, code))}
+            self.applied_codes.update(code for code in self.missing_codes if _key(code) in found)
             values = pc.if_else(pc.is_in(values, pa.array(codes, values.type)), None, values)
         return values
 
@@ -88,7 +93,9 @@ class Column:
             return
         known = set(map(_key, categories))
         by_label = sum(_key(label) in known for label in labels.values())
-        by_code = sum(_key(code) in known for code in labels)
+        listed = [code for code in labels if _key(code) in known]
+        # Beside labels, a code such as 99 is probably listed as missing.
+        by_code = sum(not (by_label and not isinstance(code, str) and is_customary_code(code)) for code in listed)
         # A measurement has few labels, such as 999 = "Refused", or the ends of a scale.
         is_categorical = not self.unlabelled and 2 * len(labels) > len(self.used_labels)
         if by_label != by_code:
@@ -99,6 +106,19 @@ class Column:
             self.is_labelled = are_values and not self._are_own_truth_values(labels)
         else:
             self.is_labelled = is_categorical or self.variable.storage == "string"
+        if self.is_labelled and by_label:
+            # A listed code keeps its spelling, so that `missing = [99]` also applies where 99 has a label.
+            taken = set(map(_key, labels.values()))
+            self.used_labels |= {code: str(code).removesuffix(".0") for code in listed if _key(code) not in taken}
+
+    @property
+    def has_yes_first(self) -> bool:
+        """Whether the order of the codes is the opposite of what the labels suggest, as with 1 = "Yes" and 2 = "No"."""
+        labels = list(self.meaningful_labels.values())
+        if not self.is_labelled or len(labels) != 2:
+            return False
+        truths = typed("boolean", pa.array(labels))[0].to_pylist()
+        return truths == [True, False] or list(map(fold, labels)) == ["dead", "alive"]
 
     def _are_own_truth_values(self, labels: Mapping[float | str, str]) -> bool:
         """Whether the codes say the same as the labels, as with 0 = "No" and 1 = "Yes"."""

@@ -62,6 +62,7 @@ def read_statistical_file(
         tuple(_notes(source.kind, columns, read_as)),
         meanings={variable.name: variable.label for variable in file.variables if variable.label},
         value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
+        applied_codes=frozenset((column.variable.name, code) for column in columns for code in column.applied_codes),
     )
 
 
@@ -86,6 +87,11 @@ def _scan(file: StatisticalFile, columns: Sequence[Column]) -> tuple[int, Callab
 def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterator[str]:
     if labelled := [column.variable.name for column in columns if column.is_labelled]:
         yield f"value labels replace the codes in {listed(labelled)}; to keep the codes, pass --read-as codes"
+    if reversed_ := [column.variable.name for column in columns if column.has_yes_first]:
+        yield (
+            f"in {listed(reversed_)}, the code for yes or dead is the lower one. Levels follow the codes, so as an "
+            "outcome, the event is no or alive. In a regression, --ref COLUMN=LEVEL makes the other level the event"
+        )
     for column in columns:
         name, labels = column.variable.name, column.meaningful_labels
         if column.is_labelled and len(set(labels.values())) < len(labels):

@@ -68,8 +68,14 @@ def test_job_and_result_equal_those_of_the_csv():
     job, result = drafted("rows.csv", "--label", "died"), trained("rows.csv")
 
     for table in ("rows.sav", "rows.dta", "rows.sas7bdat", "rows.xpt"):
-        assert drafted(table, "--label", "died") == job
         assert trained(table) == result
+    for table in ("rows.sas7bdat", "rows.xpt"):
+        assert drafted(table, "--label", "died") == job
+    # Value labels follow their codes, so "Died" is the positive class.
+    assert job["recipe"]["label"]["categories"] == ["Died", "Survived"]
+    job["recipe"]["label"]["categories"].reverse()
+    for table in ("rows.sav", "rows.dta"):
+        assert drafted(table, "--label", "died") == job
 
 
 def test_labelled_file_takes_part_in_a_job_with_codes():
@@ -120,3 +126,51 @@ def test_spawn_splits_a_labelled_file_as_the_job_expects(tmp_path):
     north, south = partition_rows(scenario, member_names(scenario, None), tmp_path / "network", seed=0)
 
     assert pl.read_csv(north.train).equals(pl.read_csv(south.train))
+
+
+def write_labelled(name, labels, path="other.sav"):
+    """Write the rows with the column `name`, which has the codes of `labels`. The last one is likelier if `died`."""
+    codes, rows = list(labels), pl.read_csv("codes.csv")
+    values = [codes[-1] if died and row % 3 else codes[row % len(codes)] for row, died in enumerate(rows["died"])]
+    rows = rows.with_columns(pl.Series(name, values))
+    pyreadstat.write_sav(rows, path, variable_value_labels={name: labels})
+    return rows
+
+
+def fitted(formula, table, *options):
+    fit = json.loads(run("stats", "glm", formula, "--family", "binomial", "--data", table, "--json", *options))
+    return [term["estimate"] for term in fit["terms"]]
+
+
+def test_higher_code_is_the_event_and_the_lowest_is_the_reference():
+    rows = write_labelled("cad", {1: "no cad", 2: "cad"})
+    rows.with_columns(pl.col("cad") - 1).write_csv("flags.csv")
+
+    assert fitted("cad ~ age", "other.sav") == fitted("cad ~ age", "flags.csv")
+    assert fitted("died ~ sex", "rows.sav") == pytest.approx(fitted("died ~ factor(sex)", "codes.csv"))
+
+
+def test_yes_before_no_gets_a_note_and_ref_changes_the_event():
+    write_labelled("smoker", {1: "Yes", 2: "No"})
+
+    done = CliRunner().invoke(lepton, ["stats", "glm", "smoker ~ age", "--family", "binomial", "--data", "other.sav"])
+
+    assert "the event is no or alive" in " ".join(done.output.split())
+    flipped = [-estimate for estimate in fitted("smoker ~ age", "other.sav")]
+    assert fitted("smoker ~ age", "other.sav", "--ref", "smoker=No") == pytest.approx(flipped)
+
+
+def test_drafted_schema_has_levels_in_code_order():
+    write_labelled("income", {1: "under 500", 2: "500-999", 10: "1000 and over"})
+
+    run("schema", "new", "other.sav", "--out", "schema.toml")
+
+    assert read_schema_file(Path("schema.toml")).columns[-1].categories == ("under 500", "500-999", "1000 and over")
+
+
+@pytest.mark.parametrize("code", ["99", "Refused"])
+def test_missing_option_applies_to_a_labelled_column(code):
+    rows = write_labelled("cad", {99: "Refused", 1: "no cad", 2: "cad"})
+    rows.filter(pl.col("cad") != 99).with_columns(pl.col("cad") - 1).write_csv("flags.csv")
+
+    assert fitted("cad ~ age", "other.sav", "--missing", f"cad={code}") == fitted("cad ~ age", "flags.csv")

@@ -142,3 +142,16 @@ def test_a_table_with_one_row_per_patient_has_no_repeating_person(tmp_path):
     (path := tmp_path / "rows.csv").write_text("user_id,patient_id\n" + "".join(f"{n % 12},{n}\n" for n in range(60)))
 
     assert find_person_column(file_source(path)) is None
+
+
+def test_a_code_that_matches_no_cell_gets_a_note(tmp_path):
+    path = csv(tmp_path, "x", ["1,5", "999,9", "refused", "-9"])
+    hints = [f"missing=x={code}" for code in ("999.9", "refused", "-9", "998", "Refused")]
+
+    notes = open_rows(file_source(path), read_as=parse_read_as(hints)).notes
+
+    assert [note for note in notes if "missing" in note] == [
+        "read as missing in x: 999.9, refused, -9",
+        "no cell of x is '998', so declaring it as missing has no effect",
+        "no cell of x is 'Refused', so declaring it as missing has no effect",
+    ]

@@ -16,6 +16,7 @@ from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.studies.data import StudyData
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.formats import raise_folder_format
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.errors import describe_errors
@@ -31,6 +32,9 @@ from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal, StudyOptions
 from node.operator.study_shapes import StudyReview
 from node.programs.extra_files import digest_of
+
+_RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
+"""Releases with folder format 1 reject these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +94,8 @@ class StudyApprovals:
             review, stored = await self._review(study, chosen)
             if review["problems"]:
                 raise OperatorRefusal("\n".join(review["problems"]))
+            if chosen.choices.real or any(hint.startswith(_RECENT_HINTS) for hint in chosen.read_as):
+                await asyncio.to_thread(raise_folder_format, self._folder)
             await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
             if isinstance(chosen.selection, FileCommitment):
                 await asyncio.to_thread(archive_selection, self._folder.approvals, study.id)
@@ -156,7 +162,9 @@ class StudyApprovals:
     async def _review(self, study: StudyView, chosen: _Chosen) -> tuple[StudyReview, StudyChoices]:
         path = await self._path(study, chosen)
         sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
-        stored = StudyChoices(sha256, chosen.choices.model_dump_json().encode(), chosen.read_as, ())
+        # Older releases reject a field that they don't know, even if it is empty.
+        choices = chosen.choices.model_dump_json(exclude_defaults=True).encode()
+        stored = StudyChoices(sha256, choices, chosen.read_as, ())
         review: StudyReview = {
             "data": chosen.name,
             "choices": chosen.choices.model_dump(mode="json"),

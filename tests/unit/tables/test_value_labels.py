@@ -1,0 +1,113 @@
+"""Jobs and studies with members whose files have codes, labels, or labels in another language."""
+
+import polars as pl
+import pyreadstat
+import pytest
+
+from node.analytics.data.amending import fit_to_data
+from node.analytics.data.choices import parse_choices
+from node.analytics.data.drafting import draft_plan
+from node.analytics.data.reading import read_rows as read_site
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import parse_plan
+from node.learning.data.range_errors import require_ranges
+from node.learning.data.summary import summarize
+from node.learning.data.table import MISSING, read_rows
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import canonical_json
+from node.ml.ports import LearnerError
+from node.tables import file_source
+from tests.tools.coded_rows import LOGISTIC
+
+SEXES = ["male", "female"]
+
+
+def table(folder, name, values):
+    """A CSV file with these values, or an SPSS file if they are a dict of value labels."""
+    rows = pl.DataFrame({name: list(values) * 20, "y": [0, 1] * 10 * len(values)})
+    if isinstance(values, dict):
+        pyreadstat.write_sav(rows, folder / "rows.sav", variable_value_labels={name: values})
+        return folder / "rows.sav"
+    rows.write_csv(folder / "rows.csv")
+    return folder / "rows.csv"
+
+
+def job(name, categories, **fields):
+    column = {"kind": "categorical", "name": name, "categories": categories, "open": True, **fields}
+    return canonical_json({**LOGISTIC, "label": "y", "columns": [column]})
+
+
+def plan(name, levels, **fields):
+    return parse_plan({"columns": {name: {"kind": "categorical", "levels": levels, **fields}}, "cohorts": {"all": {}}})
+
+
+DIFFERENT_CODINGS = [
+    (SEXES, [1, 2], "you have numeric codes where words are expected"),
+    (SEXES, [2.0], "you have numeric codes where words are expected"),
+    (["1", "2"], SEXES, "you have words where numeric codes are expected"),
+    (SEXES, {1: "männlich", 2: "weiblich"}, "another language"),
+]
+
+
+@pytest.mark.parametrize(("categories", "values", "reason"), DIFFERENT_CODINGS)
+def test_job_approval_stops_on_another_coding_unless_it_is_accepted(tmp_path, categories, values, reason):
+    outside = summarize(job("sex", categories), table(tmp_path, "sex", values))[0]["outside"]
+
+    with pytest.raises(LearnerError, match=f"{reason}. Map your values .* --accept-range sex$"):
+        require_ranges(outside, ())
+    require_ranges(outside, ["sex"])
+
+
+@pytest.mark.parametrize(
+    ("name", "categories", "values"),
+    [
+        ("ward", ["north", "south"], ["east", "west"]),
+        ("hospital", ["St Mary", "Mercy"], {1: "Charité", 2: "Vivantes"}),
+        ("hospital", ["St Mary"], [17]),
+        ("zip", ["10115", "10117"], ["SW1A", "EC1A"]),
+        ("stage", ["1", "2"], ["2", "2a", "2b"]),
+        ("sex", ["1", "2"], {1: "männlich", 2: "weiblich"}),
+    ],
+)
+def test_job_approval_accepts_new_categories(tmp_path, name, categories, values):
+    assert summarize(job(name, categories), table(tmp_path, name, values))[0]["outside"] == {}
+
+
+@pytest.mark.parametrize(("levels", "values", "reason"), DIFFERENT_CODINGS)
+def test_study_rejects_another_coding_and_does_not_add_it_as_levels(tmp_path, levels, values, reason):
+    source, study = file_source(table(tmp_path, "sex", values)), plan("sex", levels)
+
+    with pytest.raises(AnalyticsError, match=f"{reason}. Recode"):
+        read_site(source, study)
+    amended, (note,) = fit_to_data(study, source)
+    assert amended == study
+    assert reason in note
+
+
+def test_codes_that_a_job_or_study_lists_as_missing_apply_to_labelled_columns(tmp_path):
+    path = table(tmp_path, "sex", {1: "male", 98: "Not asked", 99: "Refused"})
+
+    rows = read_rows(JobSpec.parse(job("sex", SEXES, missing=["98", "99"])).recipe, path, labelled=True)
+    site = read_site(file_source(path), plan("sex", SEXES, missing=["98", "99"]))
+
+    assert rows.codes["sex"][:3].tolist() == [0, MISSING, MISSING]
+    assert site.frame.present("sex")[:3].tolist() == [True, False, False]
+
+
+@pytest.mark.parametrize("values", [{1: "male", 2: "female", 9: "Refused"}, [*SEXES, "9"]])
+def test_study_applies_a_sites_code_and_notes_one_that_matches_nothing(tmp_path, values):
+    source = file_source(table(tmp_path, "sex", values))
+
+    site = read_site(source, plan("sex", SEXES), parse_choices(missing=["sex=9", "sex=8"]))
+
+    assert site.frame.present("sex")[:3].tolist() == [True, True, False]
+    assert [note for note in site.notes if "no cell" in note] == [
+        "no cell of sex is '8', so declaring it as missing has no effect"
+    ]
+
+
+def test_drafted_and_amended_levels_follow_the_codes(tmp_path):
+    source = file_source(table(tmp_path, "pain", {1: "mild", 2: "bad", 10: "awful"}))
+
+    assert draft_plan(source).plan.categorical("pain").levels == ("mild", "bad", "awful")
+    assert fit_to_data(plan("pain", ["mild", "awful"]), source)[0].categorical("pain").levels == ("mild", "bad", "awful")
