@@ -93,20 +93,24 @@ class _Histogram:
         return self[~np.isin(self.values, values)] if values else self
 
 
-def find_missing_codes(column: str, values: Floats, *, real: Collection[float] = ()) -> tuple[SuspectedCode, ...]:
+def find_missing_codes(
+    column: str, values: Floats, *, real: Collection[float] = (), labelled: Collection[float] = ()
+) -> tuple[SuspectedCode, ...]:
     """Return the column's suspected codes in ascending order, except those confirmed as `real`.
 
-    `values` are untransformed, with NaN for what is missing or already declared.
+    `values` are untransformed, with NaN for what is missing or already declared. `labelled` are the codes whose
+    value labels say that they are missing, such as 8 = "Don't know".
     """
-    return find_codes_in_counts(column, *np.unique(values[np.isfinite(values)], return_counts=True), real=real)
+    distinct, counts = np.unique(values[np.isfinite(values)], return_counts=True)
+    return find_codes_in_counts(column, distinct, counts, real=real, labelled=labelled)
 
 
 def find_codes_in_counts(
-    column: str, distinct: Floats, counts: Counts, *, real: Collection[float] = ()
+    column: str, distinct: Floats, counts: Counts, *, real: Collection[float] = (), labelled: Collection[float] = ()
 ) -> tuple[SuspectedCode, ...]:
     """Like `find_missing_codes`, given the distinct values in ascending order and the number of rows with each."""
     histogram = _Histogram(_without_float32_error(distinct), counts)
-    codes: list[float] = []
+    codes = list(labelled)
     # One code may hide another, such as -999 in a column that ends with 99.
     while found := _next_codes(column, histogram.without(codes)):
         codes += found

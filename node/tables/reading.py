@@ -54,6 +54,8 @@ class Rows:
     """The variable labels of an SPSS, Stata or SAS file."""
     value_labels: Mapping[str, Mapping[float | str, str]] = field(default_factory=dict)
     """For each column in which value labels replace the codes, the label of each code."""
+    nonresponses: Mapping[str, Mapping[float, str]] = field(default_factory=dict)
+    """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
 
 
 def open_rows(
@@ -128,6 +130,7 @@ def open_rows(
         bool(table.select),
         {names[name]: meaning for name, meaning in table.meanings.items() if name in names},
         {names[name]: labels for name, labels in table.value_labels.items() if name in names},
+        {names[name]: labels for name, labels in table.nonresponses.items() if name in names},
     )
 
 

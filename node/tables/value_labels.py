@@ -10,6 +10,17 @@ PLACE_WORDS = frozenset({"state", "county", "city", "region", "country", "distri
 PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
 """Members are expected to have different values in a column with such a name."""
 _CODE = re.compile(r"-?[0-9]{1,3}(\.0+)?")
+_NO_ANSWER = re.compile(
+    r"(do ?n.?t|do not|does ?n.?t) know|dk|na|refus(ed|al)( to answer)?|declined( to answer)?|no (answer|response|data)"
+    r"|missing( data| values?)?|unknown|inapplicable|prefer not to (say|answer)"
+    r"|not (answered|applicable|ascertained|asked|assessed|available|known|measured|recorded|reported|stated|sure)"
+)
+
+
+def is_nonresponse(label: str) -> bool:
+    """Whether an English label only says that there is no value, as "(-1) Refused" does and "Missing teeth" doesn't."""
+    text = re.sub(r"^[\W\d]+|\W+$", "", label.casefold()).replace("n/a", "na")
+    return all(_NO_ANSWER.fullmatch(part.strip()) for part in re.split(r"[/,;]| or ", text))
 
 
 def in_code_order(levels: Iterable[str], labels: Mapping[float | str, str]) -> tuple[str, ...]:

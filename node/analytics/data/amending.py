@@ -162,13 +162,11 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
     if problem := reader.coding_problem():
         notes.append(problem)
         return plan
-    counts = merged_spellings(
-        Counter({text: rows for text, rows in reader.undeclared.items() if not means_missing(text, reader.column)})
-    )
+    codes = [text for text in reader.undeclared if means_missing(text, reader.column, is_labelled=bool(reader.labels))]
+    counts = merged_spellings(Counter({text: rows for text, rows in reader.undeclared.items() if text not in codes}))
     notes += [
         f"{name}: did not add {text!r}; if it means missing, approve with {option('--missing', name, text)}"
-        for text in reader.undeclared
-        if means_missing(text, reader.column)
+        for text in codes
     ]
     if are_counts(reader.column, counts, plan.k):
         notes.append(f"{name}: numeric now, because it has numbers here that are not among its levels")

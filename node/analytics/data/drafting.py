@@ -52,6 +52,7 @@ from node.analytics.spec.plan import (
 from node.tables import DraftColumn, Rows, TableSource, as_text, find_missing_codes, open_rows, plain, typed
 from node.tables.identifiers import is_named_as_count, why_code, why_identifier
 from node.tables.matching import name_words
+from node.tables.missing_codes import find_codes_among_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.value_labels import PLACE_WORDS, in_code_order
 
@@ -111,6 +112,8 @@ class _Column:
     """The number of rows with each level; empty if there are too many."""
     markers: Counter[str]
     """The number of rows with each missing-value marker."""
+    nonresponses: Mapping[float, str]
+    """See `Rows.nonresponses`."""
 
 
 def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
@@ -143,9 +146,7 @@ def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entr
     for name in rows.names:
         cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
         why_not = _why_unusable(name, cells, rows.types[name])
-        entries[name] = (
-            _Entry(None, why_not) if why_not else judge(_summarize(name, cells, rows.value_labels.get(name, {})))
-        )
+        entries[name] = _Entry(None, why_not) if why_not else judge(_summarize(name, cells, rows))
     return rows, entries
 
 
@@ -186,13 +187,14 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     return ""
 
 
-def _summarize(name: str, cells: Any, labels: Mapping[float | str, str]) -> _Column:
+def _summarize(name: str, cells: Any, rows: Rows) -> _Column:
     numbers, at = parse_numbers(cells)
     invalid = pc.value_counts(as_text(cells.take(at)))
     texts = Counter(dict(zip(invalid.field("values").to_pylist(), invalid.field("counts").to_pylist(), strict=True)))
     kind = "text" if texts else "number" if (np.abs(numbers - np.rint(numbers)) > 0).any() else "integer"
+    labels = rows.value_labels.get(name, {})
     info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind], value_labels=labels)
-    return _Column(info, cells, numbers, texts, *_levels(cells))
+    return _Column(info, cells, numbers, texts, *_levels(cells), rows.nonresponses.get(name, {}))
 
 
 def _local(column: _Column, is_factor: bool) -> _Entry:
@@ -231,8 +233,10 @@ def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     # Words such as "unknown" may fill most of a column of measurements.
     has_measurements = 0 < len(texts) <= 2 and len(np.unique(numbers)) > SHARED_LEVELS_MAX
     if 2 * texts.total() >= column.values and not has_measurements:
-        return _categorical(column, counts, markers, k)
-    suspected = {number_text(code.value): code.rows for code in find_missing_codes(column.name, numbers, real=real)}
+        codes = _codes_among_labels(summary, real)
+        return _categorical(column, counts - codes, markers + codes, k)
+    found = find_missing_codes(column.name, numbers, real=real, labelled=summary.nonresponses)
+    suspected = {number_text(code.value): code.rows for code in found}
     # A 9 after the levels 1 and 2 is a missing code.
     codes = Counter({text: rows for text, rows in counts.items() if text in suspected})
     levels = counts - codes
@@ -252,6 +256,16 @@ def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     if why_code(column, cells):
         return _categorical(column, counts, markers, k)
     return _numeric(column, numbers, texts, suspected, k)
+
+
+def _codes_among_labels(summary: _Column, real: Collection[float]) -> Counter[str]:
+    """The rows of each label such as "Refused", and of each missing code without a label."""
+    if not summary.info.value_labels:
+        return Counter()
+    texts = [label for code, label in summary.nonresponses.items() if code not in real]
+    answers = {text: rows for text, rows in summary.counts.items() if text not in texts}
+    texts += [str(code.value) for code in find_codes_among_words(summary.info.name, answers, real=real)]
+    return Counter({text: rows for text, rows in summary.counts.items() if text in texts})
 
 
 def _is_identifier(column: DraftColumn, cells: Any) -> bool:
@@ -281,12 +295,16 @@ def _numeric(
     comment = f"{listed(codes)} probably means missing; if it is a value, remove it from `missing`" if codes else ""
     notes = [comment] if codes else []
     if rare := [code for code in suspected if code not in codes]:
-        options = " ".join(option("--missing", column.name, code) for code in rare)
-        notes.append(
-            f"did not declare {listed(rare)}, with fewer than {k} rows here, because the plan is public. "
-            f"If that means missing, approve with {options}"
-        )
+        notes.append(_undeclared_note(column.name, rare, k))
     return _Entry(entry, comment, int(np.isnan(numbers).sum()), notes)
+
+
+def _undeclared_note(name: str, codes: Collection[str], k: int) -> str:
+    options = " ".join(option("--missing", name, code) for code in codes)
+    return (
+        f"did not declare {listed(codes)}, with fewer than {k} rows here, because the plan is public. "
+        f"If that means missing, approve with {options}"
+    )
 
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
@@ -307,6 +325,8 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     codes = tuple(code for code in markers if coded_rows >= k or as_number(code) is None)
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
     comment = "; ".join(notes)
+    if hidden := [code for code in markers if code not in codes]:
+        notes.append(_undeclared_note(column.name, hidden, k))
     if rare:
         every = in_code_order(in_r_order(counts), column.value_labels)
         notes.append(

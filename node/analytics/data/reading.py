@@ -4,7 +4,7 @@ Messages quote values, so they are for the data owner only.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -45,7 +45,7 @@ from node.tables import (
 from node.tables.column_hints import describe_unmatched
 from node.tables.matching import match_names
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.value_labels import why_coded_differently
+from node.tables.value_labels import is_nonresponse, why_coded_differently
 
 UNDECLARED_CODE = -2
 PROBLEMS_MAX = 20
@@ -70,8 +70,10 @@ class SiteRows:
 class NumberReader:
     """Collects a numeric column, batch by batch."""
 
-    def __init__(self, name: str, column: NumericColumn, codes: Sequence[str], rows: int) -> None:
-        self.name, self.column = name, column
+    def __init__(
+        self, name: str, column: NumericColumn, codes: Sequence[str], rows: int, nonresponses: Collection[float]
+    ) -> None:
+        self.name, self.column, self.nonresponses = name, column, nonresponses
         self.values = np.full(rows, np.nan)
         self.coded: Counter[str] = Counter()
         """The number of rows with each missing code."""
@@ -174,7 +176,7 @@ class LevelReader:
         if problem := self.coding_problem():
             return [problem]
         name, problems = self.name, []
-        codes = [text for text in self.undeclared if means_missing(text, self.column)]
+        codes = [text for text in self.undeclared if means_missing(text, self.column, is_labelled=bool(self.labels))]
         common = [text for text, rows in self.undeclared.items() if rows >= k and text not in codes]
         rare = [text for text, rows in self.undeclared.items() if rows < k and text not in codes]
         if codes:
@@ -247,7 +249,8 @@ def suspected_codes(readers: Mapping[str, Reader], choices: Choices, read_as: Re
     for name, reader in readers.items():
         if isinstance(reader, NumberReader):
             confirmed = [number for text in choices.real.get(name, ()) if (number := as_number(text)) is not None]
-            codes += find_missing_codes(name, reader.values, real={*confirmed, *read_as.real_in(name)})
+            real = {*confirmed, *read_as.real_in(name)}
+            codes += find_missing_codes(name, reader.values, real=real, labelled=reader.nonresponses)
     return tuple(codes)
 
 
@@ -276,7 +279,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     for name, column in plan.columns.items():
         codes = (*column.missing, *choices.missing.get(name, ()))
         if isinstance(column, NumericColumn):
-            readers[name] = NumberReader(name, column, codes, rows.count)
+            readers[name] = NumberReader(name, column, codes, rows.count, rows.nonresponses.get(name, ()))
         else:
             readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}))
     start = 0
@@ -312,11 +315,11 @@ def require_readable(rows: Rows, source: TableSource) -> None:
         raise AnalyticsError(f"{source.name} has no rows below the header: choose another file")
 
 
-def means_missing(text: str, column: CategoricalColumn) -> bool:
+def means_missing(text: str, column: CategoricalColumn, *, is_labelled: bool) -> bool:
     """Whether an undeclared value looks like a missing code. A 9 after the levels 1 to 8 doesn't."""
     number = as_number(text)
     if number is None:
-        return is_marker(text)
+        return is_marker(text) or (is_labelled and is_nonresponse(text))
     return is_customary_code(number) and (
         number < 0 or not {as_number(level) for level in column.levels} & {number - 1, number + 1}
     )

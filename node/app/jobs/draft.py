@@ -191,11 +191,13 @@ def draft_from_rows(
     table, numbers = _load(path, rows, progress)
     codes: dict[str, Codes] = {}
     for name in filter(None, (label, event)):
-        table, codes[name] = take_codes(table, name, rows.types[name], choice)
+        table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
     target_codes = [code for found in codes.values() for code in found]
     table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
     for name in (name for name in rows.names if name not in (label, event)):
-        table, codes[name] = take_codes(table, name, rows.types[name], choice)
+        # As an input's category, "Refused" does no harm.
+        nonresponses = {} if name in rows.value_labels else rows.nonresponses.get(name, {})
+        table, codes[name] = take_codes(table, name, rows.types[name], choice, nonresponses)
     batches = (Batch(numbers[:0], cells, (), 0) for cells in table.to_batches())
     # The order of an input's categories means nothing, so it is the same as for a CSV file.
     seen = {column.name: column for column in draft_columns(replace(rows, batches=batches, value_labels={}))}
@@ -214,7 +216,7 @@ def draft_from_rows(
     named = [column.name for column in inputs if column.kind == "categorical"]
     texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
     inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
-    inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table)
+    inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table, source.kind)
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
     inputs, warnings = with_leakage_warnings(inputs, targets, table)
     notes = (

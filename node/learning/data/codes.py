@@ -31,7 +31,9 @@ def suspected_codes(recipe: Recipe, rows: Rows) -> list[SuspectedCode]:
     return [
         code
         for name, values in _raw_columns(recipe, rows)
-        for code in find_missing_codes(name, values, real=read_as.real_in(name))
+        for code in find_missing_codes(
+            name, values, real=read_as.real_in(name), labelled=rows.nonresponses.get(name, ())
+        )
     ]
 
 
@@ -61,7 +63,8 @@ def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedC
     declared, codes = {column.name: column for column in recipe.numeric}, []
     for name, values in _raw_columns(recipe, rows):
         real = read_as.real_in(name)
-        suspects = {code.value: code for code in find_missing_codes(name, values, real=real)}
+        labelled = rows.nonresponses.get(name, ())
+        suspects = {code.value: code for code in find_missing_codes(name, values, real=real, labelled=labelled)}
         if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES:
             reference = _reference_sample(declared[name], preprocessing.numeric[name])
             reference = reference if (values % 1 > 0).any() else np.rint(reference)

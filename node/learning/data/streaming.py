@@ -137,7 +137,8 @@ class StreamedRows:
             for column in group:
                 recipe, name = self._only([column]), column.name
                 if inspect is not None:
-                    inspect(recipe, Rows(total, {name: values[name]}, {}, None, (), read_as=self.resident.read_as))
+                    whole = Rows(total, {name: values[name]}, {}, None, (), read_as=self.resident.read_as)
+                    inspect(recipe, replace(whole, nonresponses=self.resident.nonresponses))
                 yield recipe, Rows(count, {name: values.pop(name)[:count]}, {}, None, ())
         yield self._only(self.recipe.discrete), training_rows
 
@@ -243,6 +244,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
         reading=file.opened.notes,
         undeclared=undeclared,
         value_labelled=frozenset(file.opened.value_labels),
+        nonresponses=file.opened.nonresponses,
     )
     return with_exclusions(recipe, resident, is_labelled)
 

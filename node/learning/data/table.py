@@ -8,7 +8,7 @@ import contextlib
 import json
 import shlex
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
@@ -85,6 +85,8 @@ class Rows:
     """Which of the file's rows these are, if some were excluded because their label is missing."""
     value_labelled: frozenset[str] = frozenset()
     """The columns whose categories are the value labels of an SPSS or Stata file."""
+    nonresponses: Mapping[str, Collection[float]] = field(default_factory=dict)
+    """For each column, the codes whose value labels say that there is no value."""
     persons: pa.DictionaryArray | None = None
     """The id of each row's person, once `persons.with_persons` has read them for a job with a privacy unit."""
 
@@ -202,7 +204,11 @@ def collect_rows(
     require_labels(recipe, path, kept)
     parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), labelled=labelled)
     parsed = replace(
-        parsed, reading=opened.notes, read_as=tuple(read_as), value_labelled=frozenset(opened.value_labels)
+        parsed,
+        reading=opened.notes,
+        read_as=tuple(read_as),
+        value_labelled=frozenset(opened.value_labels),
+        nonresponses=opened.nonresponses,
     )
     return with_exclusions(recipe, parsed, kept)
 
@@ -356,7 +362,11 @@ def _numbers(declared: Numeric, column: _Column) -> Floats:
 def _seconds(column: _Column) -> Floats:
     """Parse dates and times as whole seconds since 1970-01-01 in UTC."""
     times, invalid = typed("time", column.cells)
-    column.reject_where(invalid, "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty")
+    column.reject_where(
+        invalid,
+        "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty. For Excel serial numbers, "
+        f"pass --read-as {shlex.quote(f'excel-date={column.name}')}",
+    )
     seconds = pc.floor_temporal(times, unit="second").cast(pa.timestamp("s", "UTC")).cast(pa.int64())
     return _to_numpy(seconds.cast(pa.float64()), np.nan)
 
@@ -371,6 +381,9 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
     values, invalid = _parse_floats(column.cells, markers)
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
+    if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
+        cause = "it is a date, so the job must declare the column as one. If it was drafted from Excel serial numbers, "
+        cause += f"draft it again with --read-as {shlex.quote(f'excel-date={column.name}')}"
     column.reject_where(invalid, f"not a finite number; {cause or hint}")
     return values
 
@@ -464,7 +477,9 @@ def _require_known(declared: Categorical, cells: pa.Array, codes: Codes, is_priv
 def _booleans(column: _Column) -> Codes:
     values, invalid = typed("boolean", column.cells)
     column.reject_where(
-        invalid, 'expected true or false; if it is a count, the job must declare it as kind = "numeric"'
+        invalid,
+        'expected true or false; if it is a count, the job must declare it as kind = "numeric". '
+        f"If the value is a missing code, pass --missing {shlex.quote(f'{column.name}=CODE')}",
     )
     true, false = (BOOLEAN_CATEGORIES.index(name) for name in ("true", "false"))
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)

@@ -12,6 +12,7 @@ from node.tables.missing_codes import is_customary_code
 from node.tables.readstat.dates import DateFormat, as_iso_text, is_in_range
 from node.tables.readstat.parser import Variable
 from node.tables.typed import typed
+from node.tables.value_labels import is_nonresponse
 
 _EXACT_INTEGER_MAX = float(1 << 53)
 _UNLABELLED_MAX = 1_000
@@ -83,6 +84,12 @@ class Column:
         """The labels in use, except those that only repeat their code, in the order of their codes."""
         return {code: label for code, label in sorted(self.used_labels.items()) if _key(code) != _key(label)}
 
+    @property
+    def nonresponses(self) -> dict[float, str]:
+        """The numeric codes in use whose labels say that there is no value."""
+        labels = self.meaningful_labels.items()
+        return {code: label for code, label in labels if not isinstance(code, str) and is_nonresponse(label)}
+
     def choose_labels(self, categories: Collection[str], *, is_number: bool) -> None:
         """Decide between codes and labels, given what a job, study or schema expects of this column.
 
@@ -97,7 +104,7 @@ class Column:
         # Beside labels, a code such as 99 is probably listed as missing.
         by_code = sum(not (by_label and not isinstance(code, str) and is_customary_code(code)) for code in listed)
         # A measurement has few labels, such as 999 = "Refused", or the ends of a scale.
-        is_categorical = not self.unlabelled and 2 * len(labels) > len(self.used_labels)
+        is_categorical = self._are_missing_codes(self.unlabelled) and 2 * len(labels) > len(self.used_labels)
         if by_label != by_code:
             self.is_labelled = by_label > by_code
         elif is_number:
@@ -119,6 +126,17 @@ class Column:
             return False
         truths = typed("boolean", pa.array(labels))[0].to_pylist()
         return truths == [True, False] or list(map(fold, labels)) == ["dead", "alive"]
+
+    def _are_missing_codes(self, unlabelled: Collection[float | str]) -> bool:
+        """Whether all values without a label are missing codes beside the categories, as 9 is beside 1 and 2."""
+        answers = self.used_labels.keys() - self.nonresponses.keys()
+        return all(
+            not isinstance(code, str)
+            and is_customary_code(code)
+            and len(answers) > 1
+            and not answers & {code - 1, code + 1}
+            for code in unlabelled
+        )
 
     def _are_own_truth_values(self, labels: Mapping[float | str, str]) -> bool:
         """Whether the codes say the same as the labels, as with 0 = "No" and 1 = "Yes"."""

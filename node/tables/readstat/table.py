@@ -62,6 +62,7 @@ def read_statistical_file(
         tuple(_notes(source.kind, columns, read_as)),
         meanings={variable.name: variable.label for variable in file.variables if variable.label},
         value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
+        nonresponses={column.variable.name: labels for column in columns if (labels := column.nonresponses)},
         applied_codes=frozenset((column.variable.name, code) for column in columns for code in column.applied_codes),
     )
 

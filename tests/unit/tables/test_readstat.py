@@ -199,7 +199,7 @@ def test_labels_are_not_reinterpreted(write):
 @pytest.mark.parametrize(
     ("labels", "hints", "texts", "expected"),
     [
-        ({1: "Mild", 2: "Severe"}, (), None, [1, 2, 9]),
+        ({1: "Mild", 2: "Severe"}, (), None, ["Mild", "Severe", "9"]),
         ({1: "Mild", 2: "Severe"}, (), {"A": ("mild", "severe")}, ["Mild", "Severe", "9"]),
         ({1: "Mild", 2: "Severe"}, ("missing=a=9",), None, ["Mild", "Severe", None]),
         ({1: "Mild", 2: "Severe", 9: "Refused"}, ("missing=a=9",), None, ["Mild", "Severe", None]),

@@ -10,6 +10,7 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
+from node.app.jobs.draft import draft_from_rows
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.summary import summarize
 from node.learning.data.table import MISSING, read_rows
@@ -17,16 +18,18 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from node.ml.ports import LearnerError
 from node.tables import file_source
+from node.tables.value_labels import is_nonresponse
 from tests.tools.coded_rows import LOGISTIC
 
 SEXES = ["male", "female"]
 
 
 def table(folder, name, values):
-    """A CSV file with these values, or an SPSS file if they are a dict of value labels."""
+    """A CSV file with these values, or an SPSS file if they are a dict of value labels, with None for no label."""
     rows = pl.DataFrame({name: list(values) * 20, "y": [0, 1] * 10 * len(values)})
     if isinstance(values, dict):
-        pyreadstat.write_sav(rows, folder / "rows.sav", variable_value_labels={name: values})
+        labels = {code: label for code, label in values.items() if label}
+        pyreadstat.write_sav(rows, folder / "rows.sav", variable_value_labels={name: labels})
         return folder / "rows.sav"
     rows.write_csv(folder / "rows.csv")
     return folder / "rows.csv"
@@ -110,4 +113,91 @@ def test_drafted_and_amended_levels_follow_the_codes(tmp_path):
     source = file_source(table(tmp_path, "pain", {1: "mild", 2: "bad", 10: "awful"}))
 
     assert draft_plan(source).plan.categorical("pain").levels == ("mild", "bad", "awful")
-    assert fit_to_data(plan("pain", ["mild", "awful"]), source)[0].categorical("pain").levels == ("mild", "bad", "awful")
+    assert fit_to_data(plan("pain", ["mild", "awful"]), source)[0].categorical("pain").levels == (
+        "mild",
+        "bad",
+        "awful",
+    )
+
+
+SCALE = {**dict.fromkeys(range(1, 8)), 8: "Don't know"}
+
+
+def test_study_suspects_a_labelled_code_on_a_scale_until_it_is_declared_by_its_label(tmp_path):
+    source = file_source(table(tmp_path, "health", SCALE))
+    study = parse_plan({"columns": {"health": {"kind": "numeric"}}, "cohorts": {"all": {}}})
+
+    declared = read_site(source, study, parse_choices(missing=["health=Don't know"]))
+
+    assert [(code.value, code.rows) for code in read_site(source, study).suspected] == [(8, 20)]
+    assert read_site(source, study, parse_choices(real=["health=8"])).suspected == ()
+    assert (declared.suspected, declared.frame.present("health").sum()) == ((), 140)
+    assert draft_plan(source).plan.column("health").missing == ("8",)
+
+
+def test_job_suspects_a_labelled_code_on_a_scale(tmp_path):
+    path = table(tmp_path, "health", SCALE)
+    recipe = canonical_json({**LOGISTIC, "label": "y", "columns": [{"kind": "numeric", "name": "health"}]})
+
+    assert "health has 8 in 20 rows" in summarize(recipe, path, finds_codes=True)[0]["codes"]
+    assert draft_from_rows(path, "y").inputs[0].missing == (8,)
+
+
+@pytest.mark.parametrize("label", [None, "Not measured"])
+def test_drafts_keep_the_labels_and_declare_a_missing_code_beside_them(tmp_path, label):
+    path = table(tmp_path, "pressure", {1: "normal", 2: "high", 9: label})
+
+    column, target = draft_plan(file_source(path)).plan.column("pressure"), draft_from_rows(path, "pressure").label
+
+    assert (column.levels, column.missing) == (("normal", "high"), (label or "9",))
+    assert (target.categories, target.missing) == (("normal", "high"), ("9",))
+
+
+def test_study_suggests_declaring_an_undeclared_nonresponse(tmp_path):
+    source = file_source(table(tmp_path, "sex", {1: "male", 2: "female", 9: "Refused"}))
+
+    with pytest.raises(AnalyticsError, match="pass --missing sex=Refused"):
+        read_site(source, plan("sex", SEXES))
+
+
+def test_study_draft_notes_a_code_that_is_too_rare_to_publish(tmp_path):
+    (tmp_path / "rows.csv").write_text("drinks\n" + "1\n2\n" * 200 + "9\n")
+
+    assert any("--missing drinks=9" in note for note in draft_plan(file_source(tmp_path / "rows.csv")).notes)
+
+
+@pytest.mark.parametrize(
+    ("kind", "cell", "advice"),
+    [
+        ({"kind": "boolean"}, 9, "--missing x=CODE"),
+        ({"kind": "date", "parts": ["month"]}, 45292, "--read-as excel-date=x"),
+        ({"kind": "numeric"}, "2024-01-01", "it is a date"),
+    ],
+)
+def test_errors_suggest_the_fitting_option(tmp_path, kind, cell, advice):
+    recipe = JobSpec.parse(canonical_json({**LOGISTIC, "label": "y", "columns": [{"name": "x", **kind}]})).recipe
+
+    with pytest.raises(LearnerError, match=advice):
+        read_rows(recipe, table(tmp_path, "x", [cell]), labelled=True)
+
+
+def test_only_labels_that_say_nothing_else_are_nonresponses():
+    assert all(map(is_nonresponse, ["(-1) Refused", "DON'T KNOW", "Don't know/Not sure", "N/A", "9. Missing"]))
+    assert not any(map(is_nonresponse, ["Missing teeth", "Refused surgery", "None", "No", "No/Unknown", "99", ""]))
+
+
+@pytest.mark.parametrize("placeholder", ["9999-09-09", "1900-01-01"])
+def test_job_draft_notes_a_placeholder_date_until_it_is_declared(tmp_path, placeholder):
+    path = table(tmp_path, "seen", ["2020-01-05", "2021-03-01", placeholder])
+
+    before, after = (draft_from_rows(path, "y", read_as=hints).notes for hints in ([], [f"missing=seen={placeholder}"]))
+
+    assert any(f"--missing seen={placeholder}" in note for note in before)
+    assert after == (f"read as missing in seen: {placeholder}",)
+
+
+def test_job_draft_does_not_take_stata_day_counts_for_excel_dates(tmp_path):
+    rows = pl.DataFrame({"visit_date": [20_100 + 7 * (row % 50) for row in range(100)], "y": [0, 1] * 50})
+    pyreadstat.write_dta(rows, tmp_path / "rows.dta")
+
+    assert any("count from 1960" in note for note in draft_from_rows(tmp_path / "rows.dta", "y").notes)
