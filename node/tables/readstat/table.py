@@ -91,7 +91,7 @@ def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterat
     if reversed_ := [column.variable.name for column in columns if column.has_yes_first]:
         yield (
             f"in {listed(reversed_)}, the code for yes or dead is the lower one. Levels follow the codes, so as an "
-            "outcome, the event is no or alive. In a regression, --ref COLUMN=LEVEL makes the other level the event"
+            "outcome, the event is no or alive. To change that, pass --ref to a regression, or --event-level to km"
         )
     for column in columns:
         name, labels = column.variable.name, column.meaningful_labels
