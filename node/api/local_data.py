@@ -29,6 +29,21 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
         yield await run_in_thread(lambda: stack.enter_context(rows))
 
 
+@asynccontextmanager
+async def find_data(session: Session, data: Path | str) -> AsyncIterator[Path]:
+    """Like `file_or_data_set`, but a file is found as by `Session.find_file`. Raises `InvalidArgument` too."""
+    if is_data_set(session, data):
+        async with file_or_data_set(session, data) as path:
+            yield path
+    else:
+        yield session.find_file(Path(data))
+
+
+def is_data_set(session: Session, data: Path | str) -> bool:
+    """Whether `find_data` takes `data` from the vault."""
+    return _names_data_set(Folder(session.folder), Path(data)) and not os.path.exists(session.folder / data)
+
+
 def _names_data_set(folder: Folder, path: Path) -> bool:
     """Decided without opening the vault, so that a mistyped path doesn't ask for the passphrase."""
     return len(path.parts) == 1 and not os.path.exists(path) and os.path.isdir(folder.vault / "sets" / path)

@@ -18,6 +18,7 @@ from node.analytics.spec.plan import SITE, Cohort, Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.api.errors import InvalidArgument
+from node.api.local_data import find_data, is_data_set
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
 from node.api.session import Session, run_in_thread
@@ -30,7 +31,7 @@ from node.tables.read_as import parse_read_as
 
 
 class LocalStats(Queries):
-    """The queries of `member.stats`, on one file. Nothing is published, and no disclosure rule applies.
+    """The queries of `member.stats`, on one file or own data set. Nothing is published, and no disclosure rule applies.
 
     `study` is optional here. It may be a study file or an id, whose levels, missing codes and cohorts then apply.
     """
@@ -39,7 +40,7 @@ class LocalStats(Queries):
         self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str], real: Sequence[str] = ()
     ) -> None:
         self._session = session
-        self._data = session.find_file(data)
+        self._data = data if is_data_set(session, data) else session.find_file(data)
         self._options = tuple(read_as)
         self._read_as = parse_read_as(read_as)
         self._choices = parse_choices(missing=missing, real=real)
@@ -48,7 +49,8 @@ class LocalStats(Queries):
         if cohort is not None and not study:
             raise InvalidArgument("a file has no cohorts: add --study with a study file or an id, or remove --cohort")
         plan = await self._study_plan(study) if study else None
-        return await run_in_thread(lambda: self._compute(request, plan, cohort))
+        async with find_data(self._session, self._data) as path:
+            return await run_in_thread(lambda: self._compute(path, request, plan, cohort))
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: they load the learning code.
@@ -66,7 +68,8 @@ class LocalStats(Queries):
             self._session, model, content, (*self._options, *code_hints(missing, real)), labelled=True
         )
         folder, notes = self._session.folder, list[str]()
-        result, analysis = await run_in_thread(lambda: validate_file(folder, content, self._data, hints, notes.append))
+        async with find_data(self._session, self._data) as path:
+            result, analysis = await run_in_thread(lambda: validate_file(folder, content, path, hints, notes.append))
         return StatsResult(build_report(result, analysis), notes=notes)
 
     async def _study_plan(self, study: str) -> Plan:
@@ -74,8 +77,8 @@ class LocalStats(Queries):
             return read_study_file(Path(study)).plan
         return plan_of(await Studies(self._session).get(study))
 
-    def _compute(self, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
-        source, sites = file_source(self._data), (self._data.name,)
+    def _compute(self, path: Path, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
+        source, sites = file_source(path), (self._data.name,)
         plan = declared or self._inferred_plan(source, request)
         query, base = request.query(plan), Cohort() if cohort is None else plan.cohort(cohort)
         choices = self._choices

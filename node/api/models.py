@@ -1,9 +1,11 @@
 """Trained models: inspection, prediction, evaluation, fine-tuning and export."""
 
 import hashlib
+import io
 import json
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -11,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.approved_rows import approved_data_of, approved_rows
 from node.api.errors import InvalidArgument
+from node.api.local_data import find_data, is_data_set
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
@@ -34,6 +37,8 @@ from node.programs.output import printable
 
 if TYPE_CHECKING:
     import pyarrow
+
+    from node.tables import TableSource
 
 FLOAT32_BYTES = 4
 LEARNING_RATE_MAX = 100
@@ -78,6 +83,8 @@ class Predictions:
     """The file or folder that was read."""
     is_opaque: bool = False
     """Whether the model's program read `source`, which then need not be a table, whatever its suffix."""
+    data_set: "TableSource | None" = field(default=None, repr=False, compare=False)
+    """The table in memory, if `source` is the name of a data set in the vault."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
@@ -94,10 +101,11 @@ class Predictions:
         if not self.columns:
             raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
         source = self.source if self.source is not None and not Path(data).exists() else Path(data)
-        if self.source is not None and (source.is_dir() or source.suffix.lower() not in TABLE_KINDS):
+        table = self.data_set if source == self.source else None
+        if table is None and self.source is not None and (source.is_dir() or source.suffix.lower() not in TABLE_KINDS):
             return write_columns(self.columns, Path(out))
         try:
-            return write_with_predictions(self.columns, source, Path(out), read_as)
+            return write_with_predictions(self.columns, table or source, Path(out), read_as)
         except TableError:
             if not self.is_opaque:
                 raise
@@ -145,7 +153,7 @@ class Models:
         Args:
             model: The model's name or path.
             data: A file with the job's input columns, or a file or folder for a program's `load_data`. A relative path
-                that does not exist is looked up in the member's folder.
+                that does not exist is looked up in the member's folder, and then as the name of an own data set.
             accept_range: Names of columns to allow even though their values are far outside the expected range.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
@@ -160,8 +168,7 @@ class Models:
         content = await run_in_thread(lambda: _read(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
-        def run_prediction() -> Predictions:
-            source = self._session.find_file(Path(data))
+        def run_prediction(source: Path) -> Predictions:
             predict_fn = predict_in_process
             if _has_custom_program(content):
                 # A custom program runs in a sandboxed subprocess.
@@ -170,9 +177,12 @@ class Models:
             columns = columns_of(predictions, content)
             meanings = {name: meaning for name, meaning in column_descriptions(content).items() if name in columns}
             is_opaque = JobSpec.within(open_model(content)[0]).loads_data
+            if is_data_set(self._session, data):
+                return Predictions(predictions, columns, meanings, Path(data), is_opaque, _in_memory(source))
             return Predictions(predictions, columns, meanings, source, is_opaque)
 
-        return await run_in_thread(run_prediction)
+        async with find_data(self._session, data) as source:
+            return await run_in_thread(lambda: run_prediction(source))
 
     async def evaluate(
         self,
@@ -217,7 +227,8 @@ class Models:
             return report(content, source, split, accepted=accept_range, read_as=hints)
 
         if data is not None:
-            return await run_in_thread(lambda: run_evaluation(self._session.find_file(Path(data)), None))
+            async with find_data(self._session, data) as source:
+                return await run_in_thread(lambda: run_evaluation(source, None))
         if version is None or read_as:
             raise InvalidArgument("specify the labelled rows to evaluate on with --data FILE")
         async with approved_rows(self._session, await self._job_of(str(model)), version) as (source, split):
@@ -326,16 +337,16 @@ class Models:
 
         path, _ = await self._file_of(model)
 
-        def run_export() -> bytes:
+        def run_export(sample: Path | None) -> bytes:
             content = _read_for_export(path, Path(out))
             if JobSpec.within(open_model(content)[0]).is_script:
                 raise InvalidArgument("a training script's model cannot be exported to ONNX; use --out model.pt")
             if not _has_custom_program(content):
                 return write_onnx(content)
-            sample = None if data is None else self._session.find_file(Path(data))
             return one_shot.export(local_learner(self._session.folder), content, sample)
 
-        await run_in_thread(lambda: _write_export(Path(out), run_export()))
+        async with nullcontext() if data is None else find_data(self._session, data) as sample:
+            await run_in_thread(lambda: _write_export(Path(out), run_export(sample)))
 
     async def features(
         self,
@@ -368,8 +379,7 @@ class Models:
         content = await run_in_thread(lambda: _read(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
-        def convert() -> "pyarrow.Table":
-            source = self._session.find_file(Path(data))
+        def convert(source: Path) -> "pyarrow.Table":
             table = feature_table(content, source, self._session.say, accepted=accept_range, read_as=hints)
             if out is not None:
                 if Path(out).exists() and Path(out).samefile(source):
@@ -377,7 +387,8 @@ class Models:
                 write_feature_table(table, Path(out))
             return table
 
-        return await run_in_thread(convert)
+        async with find_data(self._session, data) as source:
+            return await run_in_thread(lambda: convert(source))
 
     async def restore(self, model: str) -> Path:
         """Download a missing model from the job's other participants, and return its path."""
@@ -398,7 +409,8 @@ class Models:
         if await run_in_thread(lambda: self._export_state_dict(path, out)):
             return
         if data is not None:
-            await run_in_thread(lambda: self._export_state_dict(path, out, self._session.find_file(Path(data))))
+            async with find_data(self._session, data) as source:
+                await run_in_thread(lambda: self._export_state_dict(path, out, source))
         elif version is not None and self._session.settings.org in (job := await self._job_of(str(model)))["rows"]:
             async with approved_data_of(self._session, job, version) as (source, _):
                 await run_in_thread(lambda: self._export_state_dict(path, out, source))
@@ -506,6 +518,14 @@ async def reading_hints(
     return await run_in_thread(
         lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
     )
+
+
+def _in_memory(path: Path) -> "TableSource":
+    """A copy of a decrypted table that outlives its path."""
+    from node.tables import file_source
+
+    content = path.read_bytes()
+    return replace(file_source(path), open=lambda: io.BytesIO(content))
 
 
 def _is_file(model: Path | str) -> bool:

@@ -14,7 +14,7 @@ from node.analytics.data.choices import parse_choices
 from node.analytics.spec.query import Kind
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
-from node.api.local_data import file_or_data_set
+from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, latest_versions, plan_of, short
@@ -105,8 +105,7 @@ class Studies:
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
-        async with file_or_data_set(self._session, table) as named:
-            path = self._session.find_file(named)
+        async with find_data(self._session, table) as path:
             draft = await run_in_thread(lambda: draft_plan(file_source(path), parse_read_as(read_as)))
         study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
         return StudyDraft(study_text(study, draft), draft.notes)
@@ -247,8 +246,8 @@ class Studies:
         plan = amend(base.plan, k=k, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
         notes: Sequence[str] = ()
         if data is not None:
-            source = file_source(session.find_file(Path(data)))
-            plan, notes = await run_in_thread(partial(fit_to_data, plan, source, parse_read_as(read_as)))
+            async with find_data(session, data) as path:
+                plan, notes = await run_in_thread(partial(fit_to_data, plan, file_source(path), parse_read_as(read_as)))
         plan = amend(plan, cohort=cohort, where=where, complete=complete, exposures=exposures)
         terms = await self._terms(base.model_copy(update={"plan": plan, "owners": owners}), details["id"])
         changed = [] if details["plan"] is None else changes(plan_of(details), plan)

@@ -41,8 +41,8 @@ def evaluate(
     data: Annotated[
         Path | None,
         typer.Option(
-            help="A labelled CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or what a program's "
-            "`load_data` reads. Default: your validation rows in the job."
+            help="A labelled CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, a data set in your vault, or "
+            "what a program's `load_data` reads. Default: your validation rows in the job."
         ),
     ] = None,
     model: ModelFile = None,

@@ -50,7 +50,8 @@ def predict(
         Path,
         typer.Option(
             help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
-            "preprocessed. For a program with `load_data`, any file or folder that it reads."
+            "preprocessed, or a data set in your vault. For a program with `load_data`, any file or folder that it "
+            "reads."
         ),
     ],
     version: VersionArgument = "",
@@ -303,7 +304,7 @@ def features(
     context: typer.Context,
     data: Annotated[
         Path,
-        typer.Option(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns."),
+        typer.Option(help="A table with the model's input columns: a file, or a data set in your vault."),
     ],
     out: Annotated[Path, typer.Option("--out", "-o", help="The .parquet file to write.")],
     version: VersionArgument = "",

@@ -38,7 +38,10 @@ Study = Annotated[
     str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
 ]
 Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
-Data = Annotated[Path | None, typer.Option(help="Run on this local file instead. Needs no daemon; publishes nothing.")]
+Data = Annotated[
+    Path | None,
+    typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
+]
 Missing = Annotated[
     list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
 ]

@@ -10,7 +10,7 @@ from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
-from node.tables.matching import category_patterns, fold, literal, padded, with_categories
+from node.tables.matching import boolean_aliases, category_patterns, fold, literal, padded, with_categories
 from node.tables.missing_codes import SuspectedCode, describe_codes, find_missing_codes, is_customary_code
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.persons import PersonColumn, find_person_column
@@ -18,7 +18,7 @@ from node.tables.raw import Batch, BrokenRow
 from node.tables.read_as import ReadAs, parse_read_as
 from node.tables.reading import Rows, column_names, open_rows
 from node.tables.sources import TableSource, file_source
-from node.tables.typed import as_python, as_text, plain, to_canonical_type, typed, with_types
+from node.tables.typed import as_python, as_text, booleans_as_digits, plain, to_canonical_type, typed, with_types
 from node.tables.validation import Fit, Fitting, Misfit, describe_ranges
 from node.tables.writing import open_writer, with_output_types
 
@@ -42,6 +42,8 @@ __all__ = [
     "TableSource",
     "as_python",
     "as_text",
+    "boolean_aliases",
+    "booleans_as_digits",
     "category_patterns",
     "cause_of",
     "code_hints",

@@ -36,7 +36,8 @@ _COUNT_WORDS: Final = frozenset({"n", "num", "number", "count", "cnt", "qty", "q
 
 def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     """The evidence that the column identifies rows or people; empty if it doesn't."""
-    if column.type not in ("integer", "text") or distinct <= 2:
+    is_long = _has_long_integers(column, cells)
+    if (column.type not in ("integer", "text") and not is_long) or distinct <= 2:
         return ""
     is_unique = distinct == column.values >= IDENTIFIER_ROWS_MIN
     unique = f"all {distinct:,} values are distinct"
@@ -44,6 +45,8 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
         return unique if is_unique else f"by its name; {distinct:,} values in {column.values:,} rows"
     if distinct < IDENTIFIER_ROWS_MIN:
         return ""
+    if is_long:
+        return unique if is_unique else ""
     if column.type == "text":
         if _is_prose(cells):
             return ""
@@ -75,6 +78,15 @@ def is_named_as_count(name: str) -> bool:
     """Whether the name is like `num_children`, `number_of_visits` or `visit_count`."""
     words = name_words(name)
     return bool(words) and (words[0] in _COUNT_WORDS or words[-1] in _COUNT_WORDS - _NUMBER_WORDS)
+
+
+def _has_long_integers(column: DraftColumn, cells: Any) -> bool:
+    """Whether a column has the type `number` only because its integers have too many digits, as 64-bit keys do."""
+    if column.type != "number":
+        return False
+    texts = as_text(cells)
+    is_whole = pc.all(pc.match_substring_regex(texts, r"^-?[0-9]+(\.0+)?$")).as_py()
+    return bool(is_whole and pc.any(pc.match_substring_regex(texts, "[0-9]{19}")).as_py())
 
 
 def _is_named_as_identifier(column: DraftColumn, cells: Any, distinct: int) -> bool:

@@ -107,6 +107,14 @@ def typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
     return _from_typed(schema_type, cells)
 
 
+def booleans_as_digits(cells: Any) -> Any:
+    """Replace the texts true and false with 1 and 0, as for a typed column, unless there are other numbers too."""
+    lower = pc.utf8_lower(cells)
+    digits = pc.if_else(pc.equal(lower, "true"), "1", pc.if_else(pc.equal(lower, "false"), "0", cells))
+    numbers = typed("number", digits)[0]
+    return cells if pc.any(pc.and_(pc.not_equal(numbers, 0), pc.not_equal(numbers, 1))).as_py() else digits
+
+
 def _nearest_floats(numbers: Any) -> Any:
     """Cast numbers of any type to the nearest float64."""
     if pa.types.is_decimal(numbers.type):
@@ -259,7 +267,7 @@ def _cast_integral(schema_type: str, cells: Any) -> tuple[Any, Any]:
         cells, invalid = _null_invalid(cells, whole)
     elif pa.types.is_decimal(cells.type):
         # Databases export long keys as decimals, which would lose their last digits as floats.
-        fits_int64 = pc.less(pc.abs(cells.cast(pa.float64())), float(1 << 63))
+        fits_int64 = pc.less(pc.abs(_nearest_floats(cells)), float(1 << 63))
         cells, invalid = _null_invalid(cells, pc.and_(pc.equal(cells, pc.trunc(cells)), fits_int64))
     else:
         limit = pa.scalar((1 << 63) - 1, pa.uint64()) if pa.types.is_uint64(cells.type) else None

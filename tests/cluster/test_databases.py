@@ -8,17 +8,20 @@ import sys
 import tomllib
 from decimal import Decimal
 
+import pyarrow.parquet as pq
 import pytest
 from pyarrow import parquet
 from typer.testing import CliRunner
 
 import lepton
 from node.app.folder.vaults import open_vault
+from node.app.formats.jobfile import read_toml
 from node.base.environment import child_environment
 from node.base.errors import EXPLAINED
 from node.cli.main import lepton as application
 from node.edge.vault import DuplicateVersion
 from node.edge.vault.records import to_bytes
+from node.learning.evaluation.baseline import train_baseline
 from node.programs.sandbox import confine, why_not
 from tests.tools.postgres import USER
 
@@ -155,6 +158,32 @@ def test_snapshot_drafts_like_its_csv_export(net, tmp_path):
 
     for kind, options in (("job", ("--label", "disease")), ("study", ()), ("schema", ())):
         assert draft(kind, "export", *options) == draft(kind, tmp_path / "export.csv", *options)
+
+
+def test_commands_read_a_snapshot_by_name(net, tmp_path):
+    net.json(*net.adding("named", "SELECT age, bmi, smoker, sex, disease FROM patients ORDER BY patient_id"))
+    net.run("data", "extract", "named", "--to", tmp_path)
+    file, job, model = tmp_path / "named.parquet", tmp_path / "job.toml", tmp_path / "model.safetensors"
+    net.run("job", "new", "named", "--label", "disease", "--model", "trees", "--out", job)
+    net.run("schema", "new", "named", "--out", tmp_path / "schema.toml")
+    recipe = read_toml(job.read_text())["recipe"]
+    recipe["model"]["n_estimators"] = 3
+    model.write_bytes(train_baseline(json.dumps(recipe).encode(), [file], 3))
+
+    def results(data):
+        out, given = tmp_path / "out.parquet", ("--model", model, "--data", data)
+        for command in ("predict", "features"):
+            net.run("model", command, *given, "--out", out)
+            yield pq.read_table(out).to_pydict()
+            out.unlink()
+        yield net.json("model", "evaluate", *given)
+        yield net.json("stats", "glm", "disease ~ bmi + smoker", "--data", data)["terms"]
+        yield net.run("stats", "validate", model, "--data", data)
+
+    by_name = list(results("named"))
+    assert by_name == list(results(file))
+    assert len(by_name[0]["bmi"]) == 400
+    net.run("data", "check", "named", "--schema", tmp_path / "schema.toml")
 
 
 def test_approved_job_and_study_keep_their_version(net, tmp_path):

@@ -269,9 +269,10 @@ def _codes_among_labels(summary: _Column, real: Collection[float]) -> Counter[st
 
 
 def _is_identifier(column: DraftColumn, cells: Any) -> bool:
-    # Whole numbers that are too long for an integer, or that have an exponent, are judged as text.
+    # Whole numbers that are too long for an integer, or that have an exponent, are not of the type integer.
     if column.type == "integer" and pc.any(typed("integer", cells)[1]).as_py():
-        column = replace(column, types=["text"])
+        is_digits = pc.all(pc.match_substring_regex(as_text(cells), "^-?[0-9]+$")).as_py()
+        column = replace(column, types=["number" if is_digits else "text"])
     return bool(why_identifier(column, cells, pc.count_distinct(cells).as_py()))
 
 

@@ -34,6 +34,7 @@ from node.tables import (
     SuspectedCode,
     TableSource,
     as_text,
+    booleans_as_digits,
     column_names,
     describe_codes,
     find_missing_codes,
@@ -97,6 +98,8 @@ class NumberReader:
 
     def _parse(self, cells: Any, rows: NDArray[np.int64]) -> Any:
         values, at = parse_numbers(cells)
+        if len(at) and pa.types.is_string(cells.type):
+            values, at = parse_numbers(booleans_as_digits(cells))
         if len(at) and self.first_text is None:
             texts = pc.fill_null(as_text(cells.take(at)), str(cells.type))
             for entry in pc.value_counts(texts).to_pylist():

@@ -15,6 +15,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from node.edge.databases.columns import Kind, Result, ResultColumn
 from node.edge.databases.connection import Cancellation, Database, driver_message, query_failure
+from node.edge.databases.statement import with_backticks
 
 BATCH_CELLS = 1 << 16
 BATCH_ROWS_MAX = 4_096
@@ -47,6 +48,7 @@ def run_query(database: Database, connection: Connection, query: str, cancellati
         if isinstance(driver, sqlite3.Connection):
             cancellation.interrupt = driver.interrupt
             declared = _declared_kinds(driver, query)
+            _check_quoted_names(driver, query)
         if dialect in _READ_ONLY:
             connection.exec_driver_sql(_READ_ONLY[dialect])
         else:
@@ -76,6 +78,16 @@ def _declared_kinds(connection: sqlite3.Connection, query: str) -> list[Kind]:
         next((kind for pattern, kind in _SQLITE_DECLARATIONS.items() if re.search(pattern, declaration)), "text")
         for declaration in declarations
     ]
+
+
+def _check_quoted_names(connection: sqlite3.Connection, query: str) -> None:
+    """SQLite reads a double-quoted name that matches no column as a string, so a typo would become a constant."""
+    try:
+        connection.execute(f"EXPLAIN {with_backticks(query)}").close()
+    except sqlite3.OperationalError as error:
+        if not str(error).startswith("no such column"):
+            raise
+        raise sqlite3.OperationalError(f"{error} (a string needs single quotes)") from None
 
 
 def _batches(cursor: CursorResult[Any], columns: list[ResultColumn]) -> Iterator[list[Any]]:

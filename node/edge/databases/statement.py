@@ -13,7 +13,7 @@ from node.edge.databases.errors import DatabaseError
 
 QUERY_BYTES_MAX = 4 << 20
 _FIRST_WORDS = ("select", "with", "values", "table", "(")
-_STANDARD = r"""'[^']*'|"[^"]*"|"""
+_STANDARD = r"""'[^']*'|(?:"[^"]*")+|"""
 _MYSQL = r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`[^`]*`|(?P<comment>\#[^\n]*)|"""
 _QUOTED = {
     "postgresql": _STANDARD + r"[eE]'(?:[^'\\]|\\.|'')*'|(?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag)|",
@@ -63,6 +63,17 @@ def single_statement(query: str, dialect: str) -> str:
         raise DatabaseError("the query must be a SELECT statement: sources are read-only")
     # Leading lines stay, so that errors have the file's line numbers.
     return "\n" * query.count("\n", 0, start) + query[start:end]
+
+
+def with_backticks(query: str) -> str:
+    """An SQLite query with its double-quoted names in backticks, which SQLite never takes for strings."""
+    parts, at = [], 0
+    for token in _tokens(query, "sqlite"):
+        if token[0].startswith('"') and len(token[0]) > 1:
+            name = token[0][1:-1].replace('""', '"').replace("`", "``")
+            parts += [query[at : token.start()], f" `{name}` "]
+            at = token.end()
+    return "".join(parts) + query[at:]
 
 
 def line_of(query: str, offset: int) -> int:

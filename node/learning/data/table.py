@@ -30,6 +30,7 @@ from node.tables import (
     Batch,
     TableError,
     as_text,
+    boolean_aliases,
     cause_of,
     file_source,
     open_rows,
@@ -395,6 +396,8 @@ def _parse_floats(cells: pa.Array, markers: Sequence[float | str]) -> tuple[Floa
     elif pa.types.is_boolean(cells.type):
         cells = cells.cast(pa.uint8())
     numbers, invalid = typed("number", cells)
+    if _is_text(cells) and pc.any(invalid).as_py():
+        numbers, invalid = typed("number", tables.booleans_as_digits(cells))
     values = _to_numpy(numbers, np.nan)
     for marker in markers:
         # The marker "999" must also match 999 in Parquet, and the 999.0 that pandas writes in columns with NaN.
@@ -452,9 +455,21 @@ def _match_texts(declared: Categorical, cells: pa.Array) -> tuple[pa.Array, Code
     cells = pc.if_else(pc.is_in(cells, pa.array(declared_values, pa.string())), cells, whole)
     if declared.missing:
         cells = pc.if_else(pc.is_in(cells, pa.array(declared.missing)), pa.scalar(None, pa.string()), cells)
+    cells = _with_declared_booleans(declared, cells)
     codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories, pa.string())).cast(pa.float64()), UNKNOWN)
     codes[cells.is_null().to_numpy(zero_copy_only=False)] = MISSING
     return cells, codes.astype(np.int32)
+
+
+def _with_declared_booleans(declared: Categorical, cells: pa.Array) -> pa.Array:
+    """Read 1 and 0 as true and false, or the reverse, whichever the recipe has."""
+    if not (aliases := boolean_aliases(declared.categories)):
+        return cells
+    texts = cells.to_pylist()
+    # In a column of 1 and 2, the 1 may mean either.
+    if "1" in aliases and "2" in texts:
+        return cells
+    return pa.array([text and aliases.get(tables.fold(text), text) for text in texts], pa.string())
 
 
 def _require_known(declared: Categorical, cells: pa.Array, codes: Codes, is_private: bool) -> None:
@@ -549,6 +564,9 @@ def _advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str
     common = sorted(name for name, rows in unlisted.items() if rows >= SHOWN_ROWS_MIN and name.isprintable())
     if not common or len(common) > _SHOWN_CLASSES_MAX:
         return ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
+    if not typed("boolean", pa.array([*classes, *common], pa.string()))[0].null_count:
+        # As further classes, they would tell the members apart.
+        return ". Recode it with lepton data convert, or in the query of a snapshot"
     name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
     line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
     rare = f". Remove the rows of other labels, which have fewer than {SHOWN_ROWS_MIN} rows each"

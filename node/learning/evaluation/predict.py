@@ -27,7 +27,7 @@ from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.model import predict_each
 from node.ml.ports import LearnerError
-from node.tables import TableError, file_source, open_rows, open_writer, parse_read_as, with_output_types
+from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
 _SUSPECT_ROWS_MIN: Final = 10
 _SUSPECT_SPAN_MIN: Final = 0.25
@@ -156,13 +156,13 @@ def column_descriptions(file: bytes) -> dict[str, str]:
 
 
 def write_with_predictions(
-    columns: Mapping[str, Sequence[Any]], data: Path, out: Path, read_as: Sequence[str]
+    columns: Mapping[str, Sequence[Any]], data: Path | TableSource, out: Path, read_as: Sequence[str]
 ) -> tuple[str, ...]:
     """Write the rows of `data` to `out` with `columns` appended, and return notes for the user.
 
     Raises `TableError` or `OSError`.
     """
-    source = file_source(data)
+    source = file_source(data) if isinstance(data, Path) else data
     rows = open_rows(source, read_as=parse_read_as(read_as))
     table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
     # A Parquet file declares its types: a text column of digits stays text.
@@ -170,7 +170,10 @@ def write_with_predictions(
         table = with_output_types(table, rows.types, out)
     for name, cells in columns.items():
         if name in rows.names:
-            raise TableError(f"{data} already has a column {name}, which conflicts with a prediction column: rename it")
+            where = data if isinstance(data, Path) else data.name
+            raise TableError(
+                f"{where} already has a column {name}, which conflicts with a prediction column: rename it"
+            )
         if len(cells) != table.num_rows:
             note = f"wrote only the predictions: load_data returned {len(cells)} examples for {table.num_rows} rows"
             return note, *write_columns(columns, out)

@@ -15,7 +15,7 @@ from node.learning.export.onnx_graph import Graph
 from node.learning.spec.columns import Boolean, Categorical, Date, DatePart, Numeric
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing
-from node.tables import DATABASE_NULLS, MISSING_MARKERS, category_patterns, fold, literal, padded
+from node.tables import DATABASE_NULLS, MISSING_MARKERS, boolean_aliases, category_patterns, fold, literal, padded
 
 MISSING, _AMBIGUOUS, _UNKNOWN = -1, -2, -3
 """Codes for strings that match no category. Category codes start at 0."""
@@ -129,10 +129,14 @@ def _patterns_of(column: Categorical, added: dict[str, int]) -> list[tuple[str, 
     integers = [
         (text, code) for text, code in zip(declared_values, codes, strict=True) if re.fullmatch("-?[0-9]+", text)
     ]
+    known = {**added, **dict(zip(declared_values, codes, strict=True))}
+    aliases = [(text, known[name]) for text, name in boolean_aliases(column.categories).items() if name in known]
     return [
         (padded("|".join(["", *missing_patterns])), MISSING),
         *zip(category_patterns(declared_values), codes, strict=True),
         *((padded(rf"{text}\.0+"), code) for text, code in integers),
+        *((category_patterns([text])[0], code) for text, code in aliases),
+        *((padded(rf"{text}\.0+"), code) for text, code in aliases if text.isdigit()),
         (padded("|".join(ambiguous_patterns)), _AMBIGUOUS),
         *((category_patterns([text])[0], code) for text, code in added.items()),
         *((padded(rf"{text}\.0+"), code) for text, code in added.items() if re.fullmatch("-?[0-9]+", text)),

@@ -32,6 +32,7 @@ TASK_PROGRAMS: Final = Catalog(
         "statistics": [
             "d2c1f68040b910f630bd496053a95ff26b0f1ca26425224ecce6c122f3e07b74",
             "93d67dca89e1a128fe31e9a2f108b0ebc9d01e70eb1591fcf371c66063d6c98d",
+            "1f06ec246e0d123352c8c36a0cb911810b8b35199e1484b03cbf5d5d73fa47c4",
         ],
         "check": [
             "a8044b9de7ebf2b8f7e8ac9b60836e73d2f2edff42dde014094ac5570af2dbb0",

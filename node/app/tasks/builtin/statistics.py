@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.app.tasks.builtin.inputs import COUNT_STEP, rounded_count, table_in
-from node.tables import file_source, open_rows, plain, with_types
+from node.tables import file_source, open_rows, plain, typed, with_types
 
 MAX_SUBDIVISIONS = 256
 """No bin is narrower than about 1/256 of the range that holds the central 90% of a member's rows."""
@@ -35,7 +35,8 @@ def run(item: Any, data: str | None, config: dict[str, Any]) -> dict[str, Any]:
     """One member's rounded counts and histograms."""
     rows = open_rows(file_source(table_in(data, config)), columns=config.get("columns", ()), only="columns" in config)
     table = with_types(pa.Table.from_batches([batch.cells for batch in rows.batches]), rows.types)
-    return {"rows": rounded_count(len(table)), "columns": {name: _column(table[name]) for name in table.column_names}}
+    columns = {name: _column(table[name], is_verified=not data) for name in table.column_names}
+    return {"rows": rounded_count(len(table)), "columns": columns}
 
 
 def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, Any]:
@@ -50,8 +51,12 @@ def combine(results: list[dict[str, Any]], config: dict[str, Any]) -> dict[str, 
     return {"members": len(results), "rows": sum(result["rows"] for result in results), "columns": columns}
 
 
-def _column(cells: Any) -> dict[str, Any]:
+def _column(cells: Any, *, is_verified: bool = False) -> dict[str, Any]:
     cells = plain(cells.combine_chunks())
+    # Arrow's own cast of a decimal is often off by one bit, which moves a value on an edge to another bin. Results on
+    # a task's files keep that cast: the owner verifies them, and would blame a lender that runs another release.
+    if pa.types.is_decimal(cells.type) and not is_verified:
+        cells = typed("number", cells)[0]
     summary: dict[str, Any] = {"missing": rounded_count(cells.null_count)}
     cells = cells.drop_null()
     has_categories = pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type)

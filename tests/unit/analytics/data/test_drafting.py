@@ -86,6 +86,14 @@ def test_times_get_a_grid_and_may_be_exposures(name, is_time):
     assert (bool(column.time_grid), column.exposure) == (is_time, is_time)
 
 
+def test_64_bit_keys_are_left_out():
+    source = table(
+        {"ref": [str(2**62 + 10**9 * row) for row in range(100)], "age": [30 + row % 40 for row in range(100)]}
+    )
+
+    assert draft_plan(source).left_out["ref"] == "probably an identifier"
+
+
 def test_identifiers_dates_and_free_text_are_left_out():
     columns = {
         "age": AGES,

@@ -32,6 +32,14 @@ def test_spellings_of_a_level_match(declared, cells, codes):
     assert frame.codes["x"].tolist() == codes
 
 
+def test_true_and_false_are_1_and_0_in_a_numeric_column():
+    plan = plan_of({"x": NUMERIC})
+
+    assert read_rows(table({"x": ["true", "FALSE", "True"]}), plan).frame.numbers["x"].tolist() == [1, 0, 1]
+    with pytest.raises(AnalyticsError, match="is not a number"):
+        read_rows(table({"x": ["63", "true"]}), plan)
+
+
 def test_full_precision_values_are_not_rounded():
     values = np.random.default_rng(0).normal(size=50).tolist()
 

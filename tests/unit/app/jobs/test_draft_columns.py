@@ -50,6 +50,10 @@ def drafted(path):
         ("instant", RNG.permutation(3 * ROWS), None, "probably an identifier"),
         ("ref", AMOUNTS * 1_000 + 4_000_000_000, None, "probably an identifier"),
         ("loan_id", AMOUNTS, None, "probably an identifier"),
+        ("patient_id", 2**60 + np.arange(ROWS), None, "probably an identifier"),
+        ("ref", 2**62 + AMOUNTS, None, "probably an identifier"),
+        ("loan_id", 2**62 + AMOUNTS[:80], None, 'held_out = "loan_id"'),
+        ("wei", 10**18 + 10**13 * AMOUNTS[:80], "numeric", ""),
         ("PatientID", AMOUNTS[:80], None, 'held_out = "PatientID"'),
         ("subject", ["S01", "S02", "S03"], None, 'held_out = "subject"'),
         ("pnr", np.repeat(range(100_001, 100_081), 3), None, 'held_out = "pnr"'),
@@ -63,6 +67,15 @@ def test_a_column_gets_its_kind_and_an_explanation(tmp_path, name, values, kind,
     assert {column.name: column.kind for column in recipe.columns}.get(name) == kind
     assert any(explanation in line for line in text.splitlines() if line.startswith("#"))
     assert read_rows(recipe, path, labelled=True).notes == ()
+
+
+def test_64_bit_ids_that_are_equal_as_floats_become_the_privacy_unit(tmp_path):
+    draft = draft_from_rows(write(tmp_path / "rows.csv", "patient_id", 2**62 + np.arange(80)), "y")
+
+    job = read_toml(draft.text(source="rows.csv", out="job.toml", name="a", purpose="b", epsilon=4))
+
+    assert (job["privacy"]["unit"], draft.persons.persons) == ("patient_id", 80)
+    assert [column["name"] for column in job["recipe"]["columns"]] == ["age"]
 
 
 def test_a_column_of_0_and_1_accepts_another_members_2(tmp_path):

@@ -119,3 +119,17 @@ def test_the_order_of_categories_reveals_neither_the_first_row_nor_exact_counts(
     column = statistics._column(pa.chunked_array([["ill"] * 11 + ["healthy"] * 10]))
 
     assert list(column["categories"].items()) == [("healthy", 10), ("ill", 10)]
+
+
+QUARTERS = pa.array([Decimal(step % 40) / 4 for step in range(400)], pa.decimal128(18, 5))
+
+
+def test_decimals_in_a_data_set_get_the_same_bins_as_their_csv(tmp_path):
+    assert summary(write(tmp_path, "parquet", QUARTERS)) == summary(write(tmp_path, "csv", QUARTERS))
+
+
+def test_verified_results_on_decimals_equal_those_of_older_releases(tmp_path):
+    def on_file(cells):
+        return statistics.run(None, None, {"files": {"rows": str(write(tmp_path, "parquet", cells))}})
+
+    assert on_file(QUARTERS) == on_file(QUARTERS.cast(pa.float64(), safe=False))

@@ -160,3 +160,14 @@ def test_temporary_file_is_encrypted_and_has_no_name(tmp_path):
         assert file.read_at(21, 40) == plain[21:61]
     assert len(on_disk) == len(plain)
     assert [(text in plain, text in on_disk) for text in (b"Ada Lovelace", b"PAR1")] == [(True, False)] * 2
+
+
+def test_misspelt_quoted_name_is_an_error_and_not_a_constant(tmp_path):
+    with pytest.raises(DatabaseError, match=r"no such column: b .a string needs single quotes"):
+        table_of(create(tmp_path), 'SELECT a, "b" AS c FROM visits')
+
+
+def test_quoted_names_may_contain_quotes(tmp_path):
+    query = """SELECT "x""`y" AS x, '"b"' AS "c" /* "d" */ FROM (SELECT v."a" AS "x""`y" FROM "visits" v)"""
+
+    assert table_of(create(tmp_path), query).to_pylist() == [{"x": 1, "c": '"b"'}]
