@@ -123,7 +123,9 @@ class Records:
         """A version; by default the newest. Raises `VersionNotFound`, `VersionDamaged`."""
         numbers = self._numbers(name)
         if not numbers:
-            raise VersionNotFound(f"the vault has no data set {name!r}; to see its data sets, run: lepton data list")
+            raise VersionNotFound(
+                f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list"
+            )
         wanted = numbers[-1] if number is None else number
         if wanted not in numbers:
             raise VersionNotFound(

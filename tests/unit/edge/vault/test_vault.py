@@ -595,7 +595,7 @@ def test_names_with_an_owner_mean_what_was_received(tmp_path: Path) -> None:
     vault = make_vault(tmp_path)
     assert vault.records_of("rows")[0] is vault.records
     assert vault.records_of("ada/rows")[0] is vault.records
-    with pytest.raises(VersionNotFound, match="has no data set 'rows'"):
+    with pytest.raises(VersionNotFound, match="has no data set 'rows' from bob"):
         vault.records_of("bob/rows")[0].version("rows")
     with pytest.raises(VersionNotFound, match="OWNER/NAME"):
         vault.records_of("../x/rows")
