@@ -148,7 +148,7 @@ class Studies:
             study: The study's id or a unique prefix.
             data: A table. One outside the member's folder is first encrypted into the vault,
                 or copied unencrypted to `data/` if the vault cannot hold it, as on macOS.
-            data_set: A data set in the vault, instead of `data`.
+            data_set: A data set in the vault, instead of `data`. `NAME@2` selects version 2; the default is the latest.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: This site's own missing codes, each as `COLUMN=CODE`.
@@ -160,7 +160,8 @@ class Studies:
 
         Raises:
             DaemonRefused: The data doesn't fit the plan, or has a suspected missing code that is neither declared nor
-                confirmed. The message lists each problem with its remedy.
+                confirmed, or is too similar to a version that another study uses. The message lists each problem with
+                its remedy.
         """
         from node.api.study_text import disclosures
 

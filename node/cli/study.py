@@ -116,7 +116,11 @@ def approve(
         ),
     ] = "",
     dataset: Annotated[
-        str, typer.Option(help="A data set in the vault instead: NAME for your own, OWNER/NAME for a fetched one.")
+        str,
+        typer.Option(
+            help="A data set in the vault instead: NAME for your own, OWNER/NAME for a fetched one. "
+            "NAME@2 selects version 2; the default is the latest."
+        ),
     ] = "",
     basis: Annotated[
         str, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
@@ -146,7 +150,8 @@ def approve(
     Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
     the study's queries without asking. The ledger records your row count and which of your columns have missing values.
 
-    It stops if a value looks like an undeclared missing code, until you pass --missing or --real.
+    It stops if a value looks like an undeclared missing code, until you pass --missing or --real. It also stops if
+    the data set differs in fewer than k rows from a version that another study uses.
 
     For an amendment, omit the data to reuse that of your earlier approval, with its options.
 

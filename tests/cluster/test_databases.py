@@ -214,6 +214,55 @@ def test_approved_job_and_study_keep_their_version(net, tmp_path):
     assert (fit["rows"], fit["terms"][0]["estimate"]) == (800, pytest.approx(float(mean), rel=1e-9))
 
 
+def test_analyst_cannot_difference_a_refresh_that_adds_one_patient(net, tmp_path):
+    net.postgres.execute(
+        "CREATE TABLE visits AS SELECT n / 2 AS patient_id, 3 + n * 0.013 AS albumin FROM generate_series(2, 101) n"
+    )
+    net.json(*net.adding("visits", "SELECT * FROM visits ORDER BY albumin"))
+    study_file, repeats = tmp_path / "study.toml", "column patient_id has only 50 ids in 100 rows"
+    assert repeats in " ".join(net.run("study", "new", "visits", "--out", study_file).split())
+    net.run("data", "extract", "visits", "--to", tmp_path)
+
+    def propose():
+        study = net.json("study", "propose", study_file, org="west")["transaction"]
+        net.json("study", "approve", study, "--data", tmp_path / "visits.parquet", "--yes", org="west")
+        return study
+
+    def approve(study, name):
+        return " ".join(net.run("study", "approve", study, "--dataset", name, "--yes").split())
+
+    def total(study):
+        asyncio.run(net.site.same_head())
+        fit = net.json("stats", "glm", "albumin ~ 1", "--family", "gaussian", "--study", study, org="west")
+        return fit["rows"] * fit["terms"][0]["estimate"]
+
+    def refusal(study, name="visits"):
+        return net.error("study", "approve", study, "--dataset", name, "--yes")
+
+    first, second, third = propose(), propose(), propose()
+    assert repeats in approve(first, "visits")
+    net.postgres.execute("INSERT INTO visits VALUES (99, 3.37)")
+    net.json("data", "refresh", "visits", "--yes")
+
+    # The analyst may postpone its first query until both studies are approved.
+    assert "fewer than 5 rows differ from version 1 of east/visits" in refusal(second)
+    before = total(first)
+    net.json("study", "withdraw", first, "--why", "done", org="west")
+    assert "--dataset east/visits@1" in refusal(second)
+    assert "no registered version 7" in refusal(second, "visits@7")
+    approve(second, "east/visits@1")
+    assert total(second) == pytest.approx(before, abs=1e-6)
+
+    net.postgres.execute("INSERT INTO visits SELECT 100 + n, 3.5 + n * 0.01 FROM generate_series(1, 4) n")
+    net.json("data", "refresh", "visits", "--yes")
+    with lepton.connect(net.east) as member:
+        review = member.studies.review(third, data_set="visits")
+    assert not review["problems"]
+    assert any("the sums of the 5 rows that differ" in note for note in review["notes"])
+    net.run("data", "remove", "visits", "--version", 1, "--yes")
+    assert "cannot compare this data with version 1" in approve(third, "visits")
+
+
 def test_refresh(net, tools, tmp_path):
     net.postgres.execute(
         "CREATE TABLE labs AS SELECT n AS id, 1.5::numeric(3, 1) AS value FROM generate_series(1, 3) n"

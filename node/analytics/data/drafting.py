@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from node.analytics.data.amending import cohort_name
 from node.analytics.data.choices import option
 from node.analytics.data.grids import cut_points, time_grid
+from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import parse_numbers, require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
@@ -125,7 +126,7 @@ def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DE
     for name in times[TIME_COLUMNS_MAX:]:
         if (column := entries[name].column) is not None:
             entries[name] = replace(entries[name], column=column.model_copy(update={"time_grid": ()}))
-    return _draft(source, entries, _cohorts(entries, rows.count), k, rows.notes)
+    return _draft(source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(source, read_as, k)))
 
 
 def local_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Collection[str] = ()) -> Draft:

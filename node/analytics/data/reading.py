@@ -228,6 +228,20 @@ def read_rows(
     if problems:
         more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
         raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *problems[:PROBLEMS_MAX], *more]))
+    frame, kept = _frame(rows, readers, choices)
+    notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
+    if source.kind not in STATISTICAL_KINDS:
+        notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
+    return SiteRows(frame, kept, tuple(notes), suspected_codes(readers, choices, read_as))
+
+
+def read_unchecked(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> SiteRows:
+    """Like `read_rows`, for a table that need not fit the plan. It is for comparisons only, never for queries."""
+    return SiteRows(*_frame(*read_columns(source, plan, choices, read_as), choices), ())
+
+
+def _frame(rows: Rows, readers: Mapping[str, Reader], choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
+    """The columns, and the rows that the owner did not drop."""
     frame = Frame(
         rows.count,
         {name: reader.values for name, reader in readers.items() if isinstance(reader, NumberReader)},
@@ -240,10 +254,7 @@ def read_rows(
         is_undeclared = frame.codes[name] == UNDECLARED_CODE
         kept &= ~is_undeclared
         frame.codes[name][is_undeclared] = MISSING_CODE
-    notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
-    if source.kind not in STATISTICAL_KINDS:
-        notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
-    return SiteRows(frame, kept, tuple(notes), suspected_codes(readers, choices, read_as))
+    return frame, kept
 
 
 def suspected_codes(readers: Mapping[str, Reader], choices: Choices, read_as: ReadAs) -> tuple[SuspectedCode, ...]:

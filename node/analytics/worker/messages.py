@@ -25,7 +25,7 @@ class Load(Strict):
     do: Literal["load"] = "load"
     table: Table
     again: bool = False
-    """Whether to read a table that is already loaded."""
+    """Whether this is an approval's review, which reads even a table that is already loaded."""
 
 
 class Loaded(Strict):
@@ -36,6 +36,23 @@ class Loaded(Strict):
     vetoes: dict[str, Rule]
     notes: tuple[str, ...]
     problems: tuple[str, ...] = ()
+
+
+class Compare(Strict):
+    """Compare the table with another version, read in the same way. Parts: the plan. Reply: `Compared`."""
+
+    do: Literal["compare"] = "compare"
+    table: Table
+    other: str
+    """The other version's path."""
+
+
+class Compared(Strict):
+    """See `node.analytics.data.versions.Difference`."""
+
+    rows: int
+    columns: dict[str, int]
+    cohorts: dict[str, int]
 
 
 class Contribute(Strict):

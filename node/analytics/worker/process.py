@@ -5,7 +5,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from node.analytics.data.persons import person_notes
+from node.analytics.data.reading import read_unchecked
 from node.analytics.data.site import Site, open_site
+from node.analytics.data.versions import compare_versions
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for
 from node.analytics.spec.fields import Strict
@@ -14,7 +17,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
-from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
+from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.programs.extra_files import digest_of
 from node.programs.serving import connect
 from node.tables import TableError, file_source
@@ -48,6 +51,8 @@ class Worker:
         """Answer one request."""
         if header["do"] == "load":
             return self._load(Load.model_validate(header), *parts)
+        if header["do"] == "compare":
+            return _compare(Compare.model_validate(header), *parts)
         return self._contribute(Contribute.model_validate(header), *parts)
 
     def _load(self, request: Load, plan: bytes, *history: bytes) -> Reply:
@@ -55,6 +60,9 @@ class Worker:
             self._loaded = None
         site = self._site(request.table, plan, history)
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
+        if request.again:
+            source, read_as = file_source(Path(request.table.path)), parse_read_as(request.table.read_as)
+            notes += person_notes(source, read_as, site.plan.k)
         return Loaded(
             rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems
         ), ()
@@ -88,6 +96,16 @@ class Worker:
                 raise AnalyticsError(f"{path.name} changed while it was being read")
             self._loaded = key, site
         return self._loaded[1]
+
+
+def _compare(request: Compare, encoded_plan: bytes) -> Reply:
+    plan, table = decode_plan(encoded_plan), request.table
+    versions = (
+        read_unchecked(file_source(Path(path)), plan, table.choices, parse_read_as(table.read_as))
+        for path in (table.path, request.other)
+    )
+    difference = compare_versions(plan, *versions)
+    return Compared(rows=difference.rows, columns=dict(difference.columns), cohorts=dict(difference.cohorts)), ()
 
 
 def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[bytes]) -> _Selection:

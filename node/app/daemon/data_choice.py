@@ -48,15 +48,17 @@ class DataChooser:
         # A link keeps its own name, as in training.
         return root / data
 
-    async def data_set(self, data: str, basis: bytes, purpose: str) -> tuple[SelectedDataSet, tuple[Used, ...]]:
-        """The latest version of a data set in the vault, and what an approval with it declares to the ledger."""
+    async def data_set(
+        self, data: str, basis: bytes, purpose: str, number: int | None = None
+    ) -> tuple[SelectedDataSet, tuple[Used, ...]]:
+        """A version of a data set in the vault, by default the latest, and what an approval with it declares."""
         registered = {
             entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }
         own = data_owner(data) == self._org
         if not registered and not own:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        version = await asyncio.to_thread(self._latest_local_version, data, registered)
+        version = await asyncio.to_thread(self._local_version, data, registered, number)
         requested = Digest(basis) if basis else None
         used: tuple[Used, ...] = ()
         if registered:
@@ -64,8 +66,8 @@ class DataChooser:
             used = (Used(data, registered[version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
 
-    def _latest_local_version(self, data: str, registered: Mapping[Digest, int]) -> Version:
-        """Return the latest registered version in the vault, or the latest if none is registered. Blocking."""
+    def _local_version(self, data: str, registered: Mapping[Digest, int], number: int | None) -> Version:
+        """The version with this number, or the latest. If any version is registered, only those count. Blocking."""
         try:
             records, name = self._vault().records_of(data)
             stored = [version for version in records.versions(name) if not registered or version.root in registered]
@@ -74,6 +76,8 @@ class DataChooser:
         if not stored:
             command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
             raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
+        if not (stored := [version for version in stored if number in (None, version.number)]):
+            raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
         return max(stored, key=lambda version: registered.get(version.root, version.number))
 
     def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:

@@ -1,6 +1,7 @@
 """Prepares a study's approval: selects this member's data, checks it against the plan, and stores the choices."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -14,6 +15,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.formats import raise_folder_format
@@ -35,6 +37,7 @@ from node.programs.extra_files import digest_of
 
 _RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
 """Releases with folder format 1 reject these."""
+_VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +137,9 @@ class StudyApprovals:
         if not options.data and not options.data_set:
             options, choices = await self._inherited(study, options, choices)
         if options.data_set:
-            selection, used = await self._chooser.data_set(options.data_set, options.basis, study.terms.purpose)
+            versioned = _VERSIONED.fullmatch(options.data_set)
+            data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
+            selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
             return _Chosen(selection, used, choices, options.read_as)
         path = self._chooser.file(options.data)
         if path.is_dir():
@@ -182,15 +187,45 @@ class StudyApprovals:
             loaded, history = await self._data.review(study, path, stored)
         except AnalyticsError as error:
             return review | {"problems": [str(error)]}, stored
-        notes = (*loaded.notes, *await self._comparison_notes(study, sha256, history))
+        problems, warnings = await self._check_versions(study, chosen, path, stored)
+        notes = (*loaded.notes, *warnings, *await self._comparison_notes(study, sha256, history))
         review |= {
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "notes": list(notes),
-            "problems": list(loaded.problems),
+            "problems": [*loaded.problems, *problems],
         }
         return review, replace(stored, notes=notes)
+
+    async def _check_versions(
+        self, study: StudyView, chosen: _Chosen, path: Path, stored: StudyChoices
+    ) -> tuple[list[str], list[str]]:
+        """The problems and warnings from comparing a data set with its other versions in studies."""
+        if isinstance(chosen.selection, FileCommitment):
+            return [], []
+        others = [
+            one for one in studies.studies_of(view(self._state, studies.CONTRACT), self._org) if one.id != study.id
+        ]
+        versions = await asyncio.to_thread(versions_in_use, self._folder.approvals, self._org, others, chosen.name)
+        is_in_use, k = any(version.root == chosen.commitment for version in versions), plan_of(study).k
+        problems, warnings = [], []
+        for other in versions:
+            if other.root is None or other.root == chosen.commitment:
+                continue
+            try:
+                # The study's own id is taken by the chosen version.
+                compared = await self._data.compare(study, path, stored, await self._rows.choose(other.root, other))
+            except (AnalyticsError, LearnerError) as error:
+                warnings.append(uncompared_warning(other, str(error), k))
+                continue
+            finally:
+                await self._rows.release(other.root)
+            if why := why_too_similar(other, compared, k, is_in_use=is_in_use):
+                problems.append(why)
+            else:
+                warnings.append(version_warning(other, compared, k))
+        return problems, warnings
 
     async def _path(self, study: StudyView, chosen: _Chosen) -> Path:
         if isinstance(chosen.selection, FileCommitment):

@@ -15,7 +15,7 @@ from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
-from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
+from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.ports import Clock, StateReader
@@ -96,6 +96,12 @@ class StudyData:
         request = Load(table=_table(study, path, choices), again=True)
         async with self._worker(study.id) as worker:
             return (await worker.request(request, [study.terms.plan, *history.cohorts], Loaded))[0], history
+
+    async def compare(self, study: StudyView, path: Path, choices: StudyChoices, other: Path) -> Compared:
+        """How a table differs from another version of it, in the study's columns."""
+        request = Compare(table=_table(study, path, choices), other=str(other))
+        async with self._worker(study.id) as worker:
+            return (await worker.request(request, [study.terms.plan], Compared))[0]
 
     async def verify(self, study: StudyView) -> None:
         """Check that the approved data is unchanged and has no privacy budget."""

@@ -1,0 +1,15 @@
+"""Warns about a table with several rows per person."""
+
+from node.tables import TableSource, find_person_column
+from node.tables.read_as import ReadAs
+
+
+def person_notes(source: TableSource, read_as: ReadAs, k: int) -> tuple[str, ...]:
+    """A warning for the owner if a person id repeats. Raises `TableError`."""
+    if (column := find_person_column(source, read_as)) is None:
+        return ()
+    return (
+        f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows. The disclosure rules "
+        f"count rows, so k = {k} rows may be one person, and standard errors and p-values assume independent rows. "
+        "Use a table with one row per person, unless you accept that",
+    )

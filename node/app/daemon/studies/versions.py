@@ -1,0 +1,66 @@
+"""Checks a study's data set against its other versions in studies, which the cohort-difference rule cannot see."""
+
+import shlex
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from node.analytics.data.choices import option
+from node.analytics.spec.names import listed
+from node.analytics.worker.messages import Compared
+from node.app.folder.approved_data import SelectedDataSet, read_selection
+from node.base.types import OrgId
+from node.ledger.contracts.studies import StudyState, StudyView
+
+_UNPROTECTED = "the cohort-difference rule does not apply across versions"
+
+
+def versions_in_use(approvals: Path, org: OrgId, others: Iterable[StudyView], data: str) -> list[SelectedDataSet]:
+    """The versions of a data set in studies that have had queries, or still can. Blocking; raises `LearnerError`."""
+    versions = []
+    for study in others:
+        if study.asked or study.state in (StudyState.PROPOSED, StudyState.ACTIVE):
+            # Without an approval on the ledger, one may be on its way there.
+            approval = study.approval_of(org)
+            selection = read_selection(approvals, study.id, None if approval is None else approval.data)
+            if isinstance(selection, SelectedDataSet) and selection.data == data:
+                versions.append(selection)
+    return list({version.root: version for version in versions}.values())
+
+
+def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in_use: bool) -> str | None:
+    """Why the approval must stop. `is_in_use` is whether another study already has the chosen version."""
+    earlier = f"version {other.number} of {other.data}, which another study uses"
+    remedy = f"Approve with --dataset {shlex.quote(f'{other.data}@{other.number}')}"
+    if compared.rows == 0:
+        # Otherwise each of two versions in use would rule out the other.
+        return None if is_in_use else f"the study's rows are the same as in {earlier}, and {_UNPROTECTED}. {remedy}"
+    reveals = f"from {earlier}, so the same query on both would reveal their values"
+    if compared.rows < k:
+        return f"fewer than {k} rows differ {reveals}. {remedy}, or wait until more rows have changed"
+    if columns := _few(compared.columns, k):
+        omit = " ".join(option("--omit", name) for name in columns)
+        return f"in {listed(columns)}, fewer than {k} rows differ {reveals}. {remedy}, or pass {omit}"
+    return None
+
+
+def version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
+    """What remains possible if the approval goes ahead."""
+    warning = (
+        f"WARNING: another study uses version {other.number} of {other.data}, and {_UNPROTECTED}. Comparing results "
+        f"reveals the sums of the {compared.rows:,} rows that differ, and a row's values if it is alone in its group"
+    )
+    if cohorts := _few(compared.cohorts, k):
+        warning += f". Fewer than {k} rows differ in these cohorts: {listed(cohorts)}"
+    return warning
+
+
+def uncompared_warning(other: SelectedDataSet, reason: str, k: int) -> str:
+    """For a version that was removed, or that cannot be read with this approval's options."""
+    return (
+        f"WARNING: cannot compare this data with version {other.number} of {other.data}, which another study uses "
+        f"({reason}). Comparing results reveals the sums of the rows that differ, so approve only if at least {k} do"
+    )
+
+
+def _few(differing: Mapping[str, int], k: int) -> list[str]:
+    return [name for name, rows in differing.items() if 0 < rows < k]
