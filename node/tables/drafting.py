@@ -14,7 +14,6 @@ import pyarrow.compute as pc
 from node.tables.errors import TableError
 from node.tables.reading import Rows
 from node.tables.typed import as_text, plain, typed
-from node.tables.value_labels import in_code_order
 
 TYPES = ("integer", "number", "boolean", "date", "time", "text")
 """The narrowest first."""
@@ -51,12 +50,12 @@ class DraftColumn:
 
     @property
     def categories(self) -> tuple[str, ...]:
-        """The distinct values, sorted by value or by code, if they are few enough to be categories; else empty."""
+        """The distinct values in ascending order if they are few enough to be categories; else empty."""
         categories_max = {"text": CATEGORIES_MAX, "integer": CODES_MAX}.get(self.type, 0)
         if self.counts is None or not 0 < len(self.counts) <= categories_max or 2 * len(self.counts) > self.values:
             return ()
         if self.type == "text":
-            return in_code_order(sorted(self.counts), self.value_labels)
+            return tuple(sorted(self.counts))
         whole = {text.split(".")[0] for text in self.counts}
         # Only single digits count as codes: a few distinct amounts of money are not categories.
         return tuple(sorted(whole)) if len(whole) > 1 and all(len(digit) == 1 for digit in whole) else ()
@@ -76,10 +75,7 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     """
     if rows.broken is not None:
         raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it")
-    columns = {
-        name: DraftColumn(name, meaning=rows.meanings.get(name, ""), value_labels=rows.value_labels.get(name, {}))
-        for name in rows.names
-    }
+    columns = {name: DraftColumn(name, meaning=rows.meanings.get(name, "")) for name in rows.names}
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             _update_column(columns[name], plain(cells))

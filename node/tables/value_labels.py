@@ -1,10 +1,9 @@
-"""Relates value labels to their codes: the order of levels, and data that has one where the other is expected."""
+"""Relates value labels to their codes: the event of an outcome, and data that has one where the other is expected."""
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 
 from node.tables.matching import fold, name_words
-from node.tables.read_as import parse_number
 
 PLACE_WORDS = frozenset({"state", "county", "city", "region", "country", "district", "province", "zip", "postcode"})
 PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
@@ -23,16 +22,17 @@ def is_nonresponse(label: str) -> bool:
     return all(_NO_ANSWER.fullmatch(part.strip()) for part in re.split(r"[/,;]| or ", text))
 
 
-def in_code_order(levels: Iterable[str], labels: Mapping[float | str, str]) -> tuple[str, ...]:
-    """Sort levels by their codes, as R's `haven::as_factor` does. If the code of one is unknown, keep their order."""
-    levels = tuple(levels)
-    codes = {fold(label): code for code, label in sorted(labels.items(), reverse=True)}
-    are_texts = any(isinstance(code, str) for code in labels)
-    # A value without a label is its own code.
-    keys = [codes.get(fold(level), level if are_texts else parse_number(level)) for level in levels]
-    if not labels or None in keys:
+def with_event_last(levels: tuple[str, ...], labels: Mapping[float | str, str]) -> tuple[str, ...]:
+    """Swap two levels if the first is clearly the event: its code is 1 and the other's 0, or the other negates it."""
+    if len(levels) != 2 or not labels:
         return levels
-    return tuple(level for _, level in sorted(zip(keys, levels, strict=True)))
+    first, second = levels
+    is_flag = fold(labels.get(1, "")) == fold(first) and fold(labels.get(0, "")) == fold(second)
+    return (second, first) if _negates(second, first) or (is_flag and not _negates(first, second)) else levels
+
+
+def _negates(text: str, other: str) -> bool:
+    return any(name_words(text) == [word, *name_words(other)] for word in ("no", "not", "non"))
 
 
 def why_coded_differently(column: str, declared: Collection[str], rows: Mapping[str, int], *, is_labelled: bool) -> str:

@@ -32,7 +32,6 @@ from node.analytics.spec.names import listed
 from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Plan, parse_plan
 from node.tables import TableSource
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.value_labels import in_code_order
 
 _NAME_CHARACTERS_MAX = 90
 
@@ -174,8 +173,6 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
     common = [level for level, rows in counts.items() if rows >= plan.k and is_name(level)]
     if common:
         plan = with_levels(plan, name, common)
-        if reader.labels and in_code_order(old := reader.column.levels, reader.labels) == old:
-            plan = _changed(plan, name, levels=in_code_order((*old, *common), reader.labels))
         notes.append(f"{name}: added {listed(common)}")
         if (reference := plan.categorical(name).levels[0]) != reader.column.levels[0]:
             notes.append(f"{name}: the reference level is now {reference!r}")

@@ -55,7 +55,7 @@ from node.tables.identifiers import is_named_as_count, why_code, why_identifier
 from node.tables.matching import name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.value_labels import PLACE_WORDS, in_code_order
+from node.tables.value_labels import PLACE_WORDS, with_event_last
 
 SHARED_LEVELS_MAX = 12
 """A column with more levels is left out if some are rare: every site would need an amendment for it."""
@@ -212,7 +212,7 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
         )
     if not counts or not all(map(is_name, counts)):
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
-    levels = in_code_order(_pair(counts) or in_r_order(counts), column.info.value_labels)
+    levels = _pair(counts) or with_event_last(in_r_order(counts), column.info.value_labels)
     return _Entry(CategoricalColumn(levels=levels, missing=tuple(markers)))
 
 
@@ -311,7 +311,7 @@ def _undeclared_note(name: str, codes: Collection[str], k: int) -> str:
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
     common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
-    levels = in_code_order(_pair(counts) or in_r_order(common), column.value_labels)
+    levels = _pair(counts) or with_event_last(in_r_order(common), column.value_labels)
     rare = [] if _pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
         return _Entry(None, "free text, or too many rare values")
@@ -330,7 +330,7 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))
     if rare:
-        every = in_code_order(in_r_order(counts), column.value_labels)
+        every = with_event_last(in_r_order(counts), column.value_labels)
         notes.append(
             f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
             f"avoid an amendment by writing: levels = {json.dumps(every, ensure_ascii=False)}"

@@ -62,7 +62,6 @@ from node.tables.layout import is_number
 from node.tables.matching import match_names
 from node.tables.persons import person_column_in
 from node.tables.raw import Numbers
-from node.tables.value_labels import in_code_order
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
@@ -199,12 +198,9 @@ def draft_from_rows(
         nonresponses = {} if name in rows.value_labels else rows.nonresponses.get(name, {})
         table, codes[name] = take_codes(table, name, rows.types[name], choice, nonresponses)
     batches = (Batch(numbers[:0], cells, (), 0) for cells in table.to_batches())
-    # The order of an input's categories means nothing, so it is the same as for a CSV file.
-    seen = {column.name: column for column in draft_columns(replace(rows, batches=batches, value_labels={}))}
+    seen = {column.name: column for column in draft_columns(replace(rows, batches=batches))}
     if event is None:
         predicted = _label(seen[label], plain(table[label].combine_chunks()), codes[label])
-        classes = in_code_order(predicted.categories, rows.value_labels.get(label, {}))
-        predicted = replace(predicted, categories=classes)
     else:
         predicted = _time_label(label, event, table, numbers)
         # A survival label has no `missing` list, so each member declares its own codes.

@@ -118,15 +118,6 @@ class Column:
             taken = set(map(_key, labels.values()))
             self.used_labels |= {code: str(code).removesuffix(".0") for code in listed if _key(code) not in taken}
 
-    @property
-    def has_yes_first(self) -> bool:
-        """Whether the order of the codes is the opposite of what the labels suggest, as with 1 = "Yes" and 2 = "No"."""
-        labels = list(self.meaningful_labels.values())
-        if not self.is_labelled or len(labels) != 2:
-            return False
-        truths = typed("boolean", pa.array(labels))[0].to_pylist()
-        return truths == [True, False] or list(map(fold, labels)) == ["dead", "alive"]
-
     def _are_missing_codes(self, unlabelled: Collection[float | str]) -> bool:
         """Whether all values without a label are missing codes beside the categories, as 9 is beside 1 and 2."""
         answers = self.used_labels.keys() - self.nonresponses.keys()

@@ -88,11 +88,6 @@ def _scan(file: StatisticalFile, columns: Sequence[Column]) -> tuple[int, Callab
 def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterator[str]:
     if labelled := [column.variable.name for column in columns if column.is_labelled]:
         yield f"value labels replace the codes in {listed(labelled)}; to keep the codes, pass --read-as codes"
-    if reversed_ := [column.variable.name for column in columns if column.has_yes_first]:
-        yield (
-            f"in {listed(reversed_)}, the code for yes or dead is the lower one. Levels follow the codes, so as an "
-            "outcome, the event is no or alive. To change that, pass --ref to a regression, or --event-level to km"
-        )
     for column in columns:
         name, labels = column.variable.name, column.meaningful_labels
         if column.is_labelled and len(set(labels.values())) < len(labels):

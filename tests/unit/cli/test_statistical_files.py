@@ -68,14 +68,8 @@ def test_job_and_result_equal_those_of_the_csv():
     job, result = drafted("rows.csv", "--label", "died"), trained("rows.csv")
 
     for table in ("rows.sav", "rows.dta", "rows.sas7bdat", "rows.xpt"):
+        assert drafted(table, "--label", "died") == job
         assert trained(table) == result
-    for table in ("rows.sas7bdat", "rows.xpt"):
-        assert drafted(table, "--label", "died") == job
-    # Value labels follow their codes, so "Died" is the positive class.
-    assert job["recipe"]["label"]["categories"] == ["Died", "Survived"]
-    job["recipe"]["label"]["categories"].reverse()
-    for table in ("rows.sav", "rows.dta"):
-        assert drafted(table, "--label", "died") == job
 
 
 def test_labelled_file_takes_part_in_a_job_with_codes():
@@ -142,30 +136,30 @@ def fitted(formula, table, *options):
     return [term["estimate"] for term in fit["terms"]]
 
 
-def test_higher_code_is_the_event_and_the_lowest_is_the_reference():
-    rows = write_labelled("cad", {1: "no cad", 2: "cad"})
-    rows.with_columns(pl.col("cad") - 1).write_csv("flags.csv")
+@pytest.mark.parametrize(
+    ("labels", "event"),
+    [
+        ({1: "no cad", 2: "cad"}, 2),
+        ({1: "cad", 2: "no cad"}, 1),
+        ({0: "Survived", 1: "Died"}, 1),
+        ({0: "Smoker", 1: "Non-smoker"}, 0),
+        ({1: "Yes", 2: "No"}, 1),
+        ({1: "Dead", 2: "Alive"}, 1),
+    ],
+)
+def test_event_of_a_labelled_outcome(labels, event):
+    rows = write_labelled("outcome", labels)
+    rows.with_columns((pl.col("outcome") == event).cast(int)).write_csv("flags.csv")
 
-    assert fitted("cad ~ age", "other.sav") == fitted("cad ~ age", "flags.csv")
-    assert fitted("died ~ sex", "rows.sav") == pytest.approx(fitted("died ~ factor(sex)", "codes.csv"))
+    assert fitted("outcome ~ age", "other.sav") == fitted("outcome ~ age", "flags.csv")
 
 
-def test_yes_before_no_gets_a_note_and_ref_changes_the_event():
-    write_labelled("smoker", {1: "Yes", 2: "No"})
+def test_regression_has_the_reference_levels_of_the_csv():
+    labels = {1: "under 500", 2: "500 and over"}
+    rows = write_labelled("income", labels)
+    rows.with_columns(pl.col("income").replace_strict(labels)).write_csv("labels.csv")
 
-    done = CliRunner().invoke(lepton, ["stats", "glm", "smoker ~ age", "--family", "binomial", "--data", "other.sav"])
-
-    assert "the event is no or alive" in " ".join(done.output.split())
-    flipped = [-estimate for estimate in fitted("smoker ~ age", "other.sav")]
-    assert fitted("smoker ~ age", "other.sav", "--ref", "smoker=No") == pytest.approx(flipped)
-
-
-def test_drafted_schema_has_levels_in_code_order():
-    write_labelled("income", {1: "under 500", 2: "500-999", 10: "1000 and over"})
-
-    run("schema", "new", "other.sav", "--out", "schema.toml")
-
-    assert read_schema_file(Path("schema.toml")).columns[-1].categories == ("under 500", "500-999", "1000 and over")
+    assert fitted("died ~ income", "other.sav") == fitted("died ~ income", "labels.csv")
 
 
 @pytest.mark.parametrize("code", ["99", "Refused"])

@@ -109,17 +109,6 @@ def test_study_applies_a_sites_code_and_notes_one_that_matches_nothing(tmp_path,
     ]
 
 
-def test_drafted_and_amended_levels_follow_the_codes(tmp_path):
-    source = file_source(table(tmp_path, "pain", {1: "mild", 2: "bad", 10: "awful"}))
-
-    assert draft_plan(source).plan.categorical("pain").levels == ("mild", "bad", "awful")
-    assert fit_to_data(plan("pain", ["mild", "awful"]), source)[0].categorical("pain").levels == (
-        "mild",
-        "bad",
-        "awful",
-    )
-
-
 SCALE = {**dict.fromkeys(range(1, 8)), 8: "Don't know"}
 
 
@@ -149,8 +138,8 @@ def test_drafts_keep_the_labels_and_declare_a_missing_code_beside_them(tmp_path,
 
     column, target = draft_plan(file_source(path)).plan.column("pressure"), draft_from_rows(path, "pressure").label
 
-    assert (column.levels, column.missing) == (("normal", "high"), (label or "9",))
-    assert (target.categories, target.missing) == (("normal", "high"), ("9",))
+    assert (column.levels, column.missing) == (("high", "normal"), (label or "9",))
+    assert (target.categories, target.missing) == (("high", "normal"), ("9",))
 
 
 def test_study_suggests_declaring_an_undeclared_nonresponse(tmp_path):
