@@ -68,7 +68,7 @@ def path_without_bubblewrap(tmp_path_factory):
     return folder
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def postgres_server():
     """A private PostgreSQL server. Without PostgreSQL, the test is skipped, except in continuous integration."""
     from tests.tools.postgres import NOT_INSTALLED, REQUIRED_VARIABLE, programs, running_postgres
