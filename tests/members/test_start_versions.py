@@ -31,7 +31,8 @@ def hash_without_randomization():
 
 @pytest.mark.parametrize(("protocol", "version"), [(2, 2), (3, 3)])
 async def test_the_protocol_decides_the_version(protocol, version, tmp_path):
-    training = {"epochs": 8, "batch_rows": 10, "optimiser": "sgd", "learning_rate": 0.2}
+    # Enough epochs to converge whichever rows the member's secret key holds out.
+    training = {"epochs": 40, "batch_rows": 10, "optimiser": "sgd", "learning_rate": 0.2}
     recipe = {"model": {"kind": "program", "source": PROGRAM}, "training": training, "seed": 0, "held_out": True}
     recipe["label"] = {"kind": "numeric", "name": "y"}
     (tmp_path / "job.json").write_text(json.dumps({"name": "Units", "purpose": "tests", "rounds": 2, "recipe": recipe}))

@@ -8,6 +8,7 @@ import pytest
 from sklearn.metrics import brier_score_loss, roc_auc_score
 
 from node.api.validation import validation_query
+from node.app.folder.commitments import WITH_HINTS
 from node.app.formats.jobfile import JobProposal
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
@@ -127,7 +128,9 @@ async def test_a_site_does_not_score_a_code_that_an_older_release_approved():
     async with study_cluster() as net:
         job = await train(net, coded="m2", hints=("real=age=999", "missing=ill=9"))
         approval = net.cluster["m2"].folder.approvals / f"{job['id']}.json"
-        approval.write_text(json.dumps(json.loads(approval.read_text()) | {"read_as": ["missing=ill=9"]}))
+        stored = json.loads(approval.read_text())
+        stored[WITH_HINTS]["read_as"].remove("real=age=999")
+        approval.write_text(json.dumps(stored))
         study = await net.start(kinds=("validate",))
 
         summary = await net.ended(await net.ask(validation_query(job)))

@@ -10,7 +10,7 @@ from node.app.formats.jobfile import JobFile, JobFileError, read_proposal, terms
 from node.app.tasks.builtin.inputs import InputError, job_in
 from node.base.codec import decode
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, Rule, job
+from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, LeafHash, Rule, job
 from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
 
@@ -286,4 +286,7 @@ def test_propose_job_creates_the_same_job_as_the_older_methods(propose, tables, 
         jobs[method] = replace(job(bench.view, id_), id=None)
 
     older = jobs.pop("propose-with-early-start" if tables else "propose-with-aggregation")
-    assert jobs == {"propose-job": older}
+    # Only `propose-job` can name a leaf hash.
+    leaf_hash = jobs["propose-job"].options.leaf_hash
+    assert (older.options.leaf_hash, leaf_hash) == (LeafHash.SHA256, LeafHash.BLAKE3)
+    assert jobs == {"propose-job": replace(older, options=replace(older.options, leaf_hash=leaf_hash))}
