@@ -177,3 +177,18 @@ async def test_nothing_is_relayed_to_strangers_or_in_a_circle():
     ):
         with pytest.raises(BulkRefused, match=r"three different members|cannot receive relayed"):
             await anext(links["cid" if wanted.source else "bob"].server.serve(asker, encode(wanted)))
+
+
+@pytest.mark.parametrize("false_pieces", [1, 3])
+async def test_a_source_that_completes_anothers_false_part_of_a_file_is_not_blamed(false_pieces):
+    links = Links("ada", "bob", "cid")
+    links["bob"].serve(Archive([bytes(false_pieces * PIECE_BYTES)]).served())
+    # The last part is what a server sends for an offset past the end.
+    links["cid"].serve(Archive([CONTENT, CONTENT[PIECE_BYTES:], b"\0"]).served())
+    tails = {PIECE_BYTES: PartsRequest(1, 2), 3 * PIECE_BYTES: PartsRequest(2, 3)}
+    wanted = File(PartsRequest(0, 1), Digest(sha256(CONTENT).digest()), 4 * PIECE_BYTES, tails.__getitem__)
+
+    await links["ada"].fetcher.fetch(Search(wanted, lambda: [BOB, CID], one_by_one=True))
+
+    assert wanted.content == CONTENT
+    assert links["ada"].faults == []
