@@ -15,7 +15,8 @@ from node.base.documents import read_object
 HEAD: Final = struct.Struct(">IQ")
 HEADER_BYTES_MAX: Final = 256 * 1024
 """Large enough for a note about each of a recipe's hundreds of columns."""
-BODY_BYTES_MAX: Final = 1024 * 1024 * 1024
+BODY_BYTES_MAX: Final = 3 << 29
+"""Room for the largest model, with its preprocessing and the tensors that a script keeps at its member."""
 
 
 class FrameError(Exception):
@@ -69,7 +70,7 @@ def read_request(stream: BinaryIO) -> tuple[dict[str, Any], list[bytes]] | None:
         raise FrameError("the stream ended in the middle of a frame")
     header_length, body_length = read_head(head)
     header = read_header(_read_exactly(stream, header_length), body_length)
-    return header, cut_body(header["parts"], _read_exactly(stream, body_length))
+    return header, [_read_exactly(stream, length) for length in header["parts"]]
 
 
 def _read_exactly(stream: BinaryIO, length: int) -> bytes:

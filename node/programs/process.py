@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import io
 import os
 import signal
 import time
@@ -16,6 +17,7 @@ from node.programs.output import LineDecoder, Output
 STDERR_BYTES_MAX: Final = 4096
 """How much of the end of stderr is kept to explain an exit."""
 WRITE_BYTES: Final = 256 * 1024
+BODY_PIECE_BYTES: Final = 1 << 20
 READ_BYTES_PER_S: Final = 10 << 20
 """The rate limit for draining a process's output."""
 OUTPUT_CHUNK_BYTES: Final = 16 * 1024
@@ -157,7 +159,11 @@ class ChildProcess:
 
     async def read_body(self, length: int) -> bytes:
         """Read the frame's body. Raises one of `GONE`."""
-        return await self._stdout.readexactly(length)
+        # `readexactly` would hold a large body twice, and stall the event loop to copy it. `getvalue` doesn't copy.
+        body = io.BytesIO()
+        for start in range(0, length, BODY_PIECE_BYTES):
+            body.write(await self._stdout.readexactly(min(BODY_PIECE_BYTES, length - start)))
+        return body.getvalue()
 
     async def why_it_ended(self) -> str:
         """Describe why the process ended, from its exit status and the last line of its stderr."""

@@ -6,6 +6,7 @@ format uses pickle.
 """
 
 import hashlib
+import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -43,22 +44,28 @@ Floats32 = np.ndarray[Any, np.dtype[np.float32]]
 
 
 def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
-    """Serialize a model. The output is deterministic because the metadata has a single key.
+    """Serialize a model. Raises `LearnerError` like `model_header`."""
+    return model_header(preprocessing_json, parameters) + parameters
+
+
+def model_header(preprocessing_json: bytes, parameters: bytes) -> bytes:
+    """Return what precedes the parameters in a model file, exactly as safetensors writes it.
+
+    The library would copy the model twice, and block all other threads meanwhile.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
     preprocessing = read_preprocessing(preprocessing_json)
-    metadata = {METADATA_KEY: preprocessing_json.decode("ascii")}
     if preprocessing.recipe.is_trees:
         forest_of(preprocessing, parameters)
-        return safetensors.numpy.save({FOREST_TENSOR: np.frombuffer(parameters, np.uint8)}, metadata)
-    flat = finite_parameters(preprocessing, parameters, "The model")
-    tensors = {}
-    start = 0
-    for tensor in preprocessing.layout:
-        tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
-        start += tensor.length
-    return safetensors.numpy.save(tensors, metadata)
+        entries = _forest_entries(len(parameters))
+    else:
+        finite_parameters(preprocessing, parameters, "The model")
+        entries = _header_entries(preprocessing.layout)
+    header = {"__metadata__": {METADATA_KEY: preprocessing_json.decode("ascii")}, **entries}
+    text = json.dumps(header, ensure_ascii=False, separators=(",", ":")).encode()
+    text += b" " * (-len(text) % 8)
+    return len(text).to_bytes(8, "little") + text
 
 
 def write_fine_tuned(base: bytes, parameters: bytes, numeric: Mapping[str, Standardization] | None = None) -> bytes:
@@ -168,8 +175,7 @@ def _open(file: bytes) -> tuple[bytes, Preprocessing, bytes, Forest | None]:
     preprocessing = read_preprocessing(preprocessing_json)
     parameters = file[start:]
     if preprocessing.recipe.is_trees:
-        size = len(parameters)
-        if header != {FOREST_TENSOR: {"dtype": "U8", "shape": [size], "data_offsets": [0, size]}}:
+        if header != _forest_entries(len(parameters)):
             raise LearnerError("The model file is truncated, or has other tensors than its trees.")
         return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, parameters)
     if header != _header_entries(preprocessing.layout):
@@ -214,6 +220,10 @@ def _header_entries(layout: Iterable[Tensor]) -> dict[str, dict[str, object]]:
         entries[tensor.name] = {"dtype": "F32", "shape": list(tensor.shape), "data_offsets": [start, end]}
         start = end
     return entries
+
+
+def _forest_entries(size: int) -> dict[str, dict[str, object]]:
+    return {FOREST_TENSOR: {"dtype": "U8", "shape": [size], "data_offsets": [0, size]}}
 
 
 def finite_parameters(

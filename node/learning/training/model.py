@@ -4,6 +4,7 @@ Parameters are passed as a flat little-endian float32 vector in the preprocessin
 """
 
 import hashlib
+import io
 import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
@@ -126,8 +127,11 @@ def dump(preprocessing: Preprocessing, network: nn.Module, masters: MasterWeight
             )
     if masters is not None and preprocessing.recipe.follows_pytorch:
         tensors = {**tensors, **masters.results()}
-    flat = torch.cat([tensors[tensor.name].reshape(-1) for tensor in preprocessing.layout])
-    return flat.cpu().numpy().astype("<f4", copy=False).tobytes()
+    # This makes one copy of the model, where `torch.cat` and `tobytes` would make two.
+    flat = io.BytesIO()
+    for tensor in preprocessing.layout:
+        flat.write(np.ascontiguousarray(tensors[tensor.name].cpu().numpy(), "<f4").data)
+    return flat.getvalue()
 
 
 def train(

@@ -387,3 +387,5 @@ def _serve(create: Callable[[Answer], Worker]) -> None:
                 raise
             reason = f"The training process needs more than {limit_mib} MiB of memory. {MEMORY_ADVICE}"
             reply({"kind": "error", "reason": reason}, [])
+        # Don't hold the base model while the daemon averages.
+        parts.clear()
