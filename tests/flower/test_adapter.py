@@ -76,7 +76,7 @@ def check(file, data, rounds=2):
         ("class Own(FedAdam):\n  pass\nOwn().start(grid, arrays)", "Own, which extends FedAdam, is not supported"),
         ("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
         ("FedAvgM(server_learning_rate=0.5).start(grid, arrays)", "server_learning_rate = 0.5"),
-        ("FedAvg().start(grid, ArrayRecord([np.zeros(2**26 + 1, 'f2')]))", "67,108,865 values .* limit is 67,108,864"),
+        ("FedAvg().start(grid, ArrayRecord([np.zeros(2**28 + 1, 'f2')]))", "268,435,457 values .* is 268,435,456"),
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
         ("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
         ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),

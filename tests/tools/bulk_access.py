@@ -14,7 +14,15 @@ OUTSIDE, UNAPPROVED, REMOVED, LEFT, SAME_DIGEST = ROLES = (
 )
 TRAINING = {
     tag: set()
-    for tag in ("StatisticsRequest", "LeavesRequest", "ResultRequest", "ModelRequest", "SharesRequest", "RevealRequest")
+    for tag in (
+        "StatisticsRequest",
+        "LeavesRequest",
+        "ResultRequest",
+        "ModelRequest",
+        "ModelTailRequest",
+        "SharesRequest",
+        "RevealRequest",
+    )
 }
 TASKS = {tag: set() for tag in ("TaskInput", "TaskResult", "TaskResultFile")}
 OTHERS = {

@@ -31,6 +31,7 @@ from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import CLASSES_MIN, INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
+from node.learning.spec.size import require_size
 from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
@@ -342,8 +343,12 @@ class JobProposal:
         return self.options.aggregation
 
     def call(self, protocol: int) -> tuple[str, bytes]:
-        """The method and payload for a network at this protocol version. Raises `JobFileError`."""
+        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`."""
+        # Imported lazily: it loads NumPy.
+        from node.learning.spec.preprocessing import declared_length
+
         recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
+        require_size(declared_length(recipe), protocol)
         if recipe.is_trees:
             if protocol < EXACT_SINCE:
                 raise JobFileError(

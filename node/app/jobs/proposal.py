@@ -12,7 +12,9 @@ from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
+from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion, canonical_json
+from node.learning.spec.size import require_size
 from node.learning.training.start_model import with_start
 from node.learning.worker import one_shot
 from node.ledger.contracts.training import JobTerms
@@ -68,6 +70,7 @@ def _with_start(terms: JobTerms, folder: Folder, extra_files_dir: Path | None, p
     version: StartVersion = PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2
     file = one_shot.build_start_file(local_learner(folder.root, extra_files_dir), terms.recipe, version)
     recipe = with_start(recipe, file, version)
+    require_size(declared_length(recipe), protocol)
     stage_start(folder.models, file)
     return replace(terms, recipe=canonical_json(recipe.model_dump()), exponent=_first_exponent(recipe, terms.exponent))
 

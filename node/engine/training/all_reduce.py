@@ -40,17 +40,22 @@ class AllReduce:
             previous.data.reduced.clear()
         layout = await self._layout(step, previous)
         root = root_of(step.record, work.owner)
-        piece = LeavesPiece(leaves_request(step, work), root, layout)
+        data, key = step.running.data, (root, work.start, work.stop)
+        if is_new := key not in data.downloads:
+            data.downloads[key] = LeavesPiece(leaves_request(step, work), root, layout)
+        piece = data.downloads[key]
         # An owner that another member has reported missing has already had its deadline.
         is_accused = any(complaint.member == work.owner for complaint in step.record.missing)
         roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in step.record.ranges}
         is_kept = step.job.waits and (work.start, work.stop, work.owner, self._services.org) in roles
         stored = StoredChunks(self._services.store, step, root, work.start, work.stop)
-        if not (is_kept and await stored.restore(piece)):
+        if not (is_kept and is_new and await stored.restore(piece)):
             await self._services.fetch(step.job, piece, [work.owner], step.watch, REFUSED_MS if is_accused else None)
             if is_kept:
-                await stored.write(piece.chunks)
-        step.running.data.inputs[work.owner, work.start, work.stop] = piece.chunks
+                async with Heartbeat("storing a backup", step.watch, self._services.clock):
+                    await stored.write(piece.chunks)
+        data.inputs[work.owner, work.start, work.stop] = piece.chunks
+        data.downloads.pop(key, None)
 
     async def reduce(self, step: Step, work: Reduce, previous: RunningRound | None) -> Digest:
         """Aggregate a range, and return the root of its sum."""
@@ -107,7 +112,14 @@ class AllReduce:
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
         await return_freed_memory(step.job.length)
         algorithm = self._services.algorithm(step.job)
-        model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
+        clock = self._services.clock
+
+        def note_progress(_line: str) -> None:
+            # Otherwise the next round would stop waiting after one deadline, and download the model.
+            step.running.progress_ms = clock.now().mono_ms
+
+        async with Heartbeat("computing the model", Watch(waiting=note_progress), clock):
+            model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
         self._models.latest[step.job.id] = model
         ending = model.state.ending
         return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)

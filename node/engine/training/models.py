@@ -18,9 +18,10 @@ from node.engine.exchange import File, Watch
 from node.engine.training.access import is_intermediate
 from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.files import file_digest
+from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
-from node.engine.training.step import Services, Step
+from node.engine.training.step import Services, Step, model_download
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
@@ -50,10 +51,13 @@ class Models:
         self._on_rejected = on_rejected
         self.latest: dict[Digest, Model] = {}
         """A checked model, by job. In another job, it would be lent to anyone who names its digest."""
+        self._interrupted: dict[Digest, File] = {}
+        """Each job's last cancelled download. A member that rejoins a paused round needs the same model again."""
 
     def keep_only(self, jobs: Container[Digest]) -> None:
         """Free the models of all other jobs."""
         self.latest = {job: model for job, model in self.latest.items() if job in jobs}
+        self._interrupted = {job: file for job, file in self._interrupted.items() if job in jobs}
 
     async def base(self, step: Step, previous: RunningRound | None) -> tuple[Model, Layout]:
         """The model that the step's round starts from, and the layout of its updates.
@@ -106,15 +110,34 @@ class Models:
         store, algorithm = self._services.store, self._services.algorithm(job)
         if is_intermediate(job, training_round):
             return await asyncio.to_thread(self._own_state, algorithm, training_round, digest)
-        file = stored = await asyncio.to_thread(store.model, job.id, training_round, digest)
-        if file is None:
-            piece = File(ModelRequest(job.id, training_round, digest), digest, algorithm.state_bytes_max)
+        async with Heartbeat("loading the model", watch, self._services.clock):
+            stored = await asyncio.to_thread(store.model, job.id, training_round, digest)
+        file = await self._download(algorithm, training_round, digest, watch) if stored is None else stored
+        async with Heartbeat("loading the model", watch, self._services.clock):
+            model = await self._checked(algorithm, training_round, digest, file)
+            if stored is None:
+                await asyncio.to_thread(store.write_model, job.id, training_round, file)
+        return model
+
+    async def _download(self, algorithm: Algorithm, training_round: int, digest: Digest, watch: Watch) -> bytes:
+        job = algorithm.job
+        piece = self._interrupted.pop(job.id, None)
+        if piece is None or piece.request_of_all != ModelRequest(job.id, training_round, digest):
+            piece = model_download(job, training_round, digest, algorithm.state_bytes_max)
+        try:
             await self._services.fetch(job, piece, self._services.others(job.terms.participants), watch)
-            file = piece.content
+        except asyncio.CancelledError:
+            if job.active:
+                self._interrupted[job.id] = piece
+            raise
+        return piece.content
+
+    async def _checked(self, algorithm: Algorithm, training_round: int, digest: Digest, file: bytes) -> Model:
+        job = algorithm.job
         first = round_record(view(self._services.state, CONTRACT), job.id, 0)
         assert first is not None, "the ledger keeps every round"
         try:
-            model = await asyncio.to_thread(self._open, algorithm, first, digest, file)
+            return await asyncio.to_thread(self._open, algorithm, first, digest, file)
         except (LearnerError, RuleError) as error:
             why = (
                 f"Rejected the model that the participants agreed on in round {training_round}: "
@@ -122,9 +145,6 @@ class Models:
             )
             self._on_rejected(job, why)
             raise LearnerError(why) from error
-        if stored is None:
-            await asyncio.to_thread(store.write_model, job.id, training_round, file)
-        return model
 
     def _own_state(self, algorithm: Algorithm, training_round: int, digest: Digest) -> Model:
         """Whoever chose the state would choose what this member computes from its rows. Blocking."""

@@ -54,12 +54,15 @@ class LeavesPiece:
         self._bounds = layout.chunks(request.start, request.stop)
         self._buffers = chunk_buffers(self._bounds, layout.update_bytes)
         self._chunks: dict[int, Chunk] = {}
-        self.missing = range(len(self._bounds))
+
+    @property
+    def missing(self) -> Sequence[int]:
+        return [index for index in range(len(self._bounds)) if index not in self._chunks]
 
     @property
     def chunks(self) -> list[Chunk]:
         """All chunks, once the download is complete."""
-        return [self._chunks[index] for index in self.missing]
+        return [self._chunks[index] for index in range(len(self._bounds))]
 
     def request(self, start: int, stop: int) -> LeavesRequest:
         return replace(self._request, have=self._bounds[start][0])

@@ -6,6 +6,7 @@ import hashlib
 from node.base.types import Digest, OrgId
 from node.core.averaging import PrepareOutcome
 from node.engine.training.files import Derived
+from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.report import Report
@@ -42,10 +43,10 @@ class Preprocessor:
         if len(blobs) < len(candidates):
             raise LearnerError("this member's statistics are missing from its disk")
         start = await self._starts.wait_for(job, step.watch)
-        async with self._services.heartbeat("preparing", step):
+        async with Heartbeat("preparing", step.watch, self._services.clock):
             initial = await self._services.algorithm(job).initial(blobs, start)
-        self._report.of(job).on_notes(initial.notes)
-        model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)
+            self._report.of(job).on_notes(initial.notes)
+            model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)
         preprocessing = Digest(hashlib.sha256(initial.state.preprocessing).digest())
         if not job.exact:
             derived = Derived(candidates, preprocessing, model.digest)

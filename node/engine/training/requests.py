@@ -48,3 +48,11 @@ class ModelRequest:
     job: Digest
     training_round: int
     model: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class ModelTailRequest(ModelRequest):
+    """The same file from the byte `start` on, to resume a download. Releases before 0.4.0 don't serve it."""
+
+    TAG: ClassVar[str] = "ModelTailRequest"
+    start: int

@@ -8,6 +8,7 @@ from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Wo
 from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
+from node.engine.training.pieces import LeavesPiece
 from node.ledger.contracts.training import LeafHash
 
 
@@ -38,6 +39,8 @@ class RoundData:
         """In an exact job, the round's layout, once it was needed."""
         self.statistics: dict[OrgId, SaltedStatistics] = {}
         self.inputs: dict[tuple[OrgId, int, int], list[Chunk]] = {}
+        self.downloads: dict[tuple[Digest, int, int], LeavesPiece] = {}
+        """Incomplete inputs, by root and range. They outlast their work, which is cancelled if the round regroups."""
         self.reduced: dict[tuple[int, int], tuple[tuple[OrgId, ...], Result]] = {}
         """The sums that this member computed, with their contributors."""
         self.fetched: dict[tuple[int, int], Result] = {}
@@ -81,7 +84,7 @@ class RoundData:
         """Make room for the sums, now that the contributors are final. Backup copies stay."""
         summed = {span for span, (orgs, _) in self.reduced.items() if orgs == contributors}
         self.inputs = {key: chunks for key, chunks in self.inputs.items() if key[1:] not in summed}
-        self._own = None
+        self.downloads, self._own = {}, None
 
     def release(self) -> bool:
         """Make room for the next round, once this one is closed and its model stored. Returns whether it freed sums.
@@ -89,7 +92,7 @@ class RoundData:
         Slower members fetch each sum from its reducer, or else the model file.
         """
         had_sums = bool(self.fetched)
-        self.inputs, self.fetched, self._own = {}, {}, None
+        self.inputs, self.downloads, self.fetched, self._own = {}, {}, {}, None
         return had_sums
 
     def _load(self) -> CommittedUpdate | None:

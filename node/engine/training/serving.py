@@ -25,7 +25,13 @@ from node.engine.training.access import why_no_access, why_no_model, why_no_star
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.files import TrainingFiles
 from node.engine.training.job_cache import cached_query
-from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
+from node.engine.training.requests import (
+    LeavesRequest,
+    ModelRequest,
+    ModelTailRequest,
+    ResultRequest,
+    StatisticsRequest,
+)
 from node.engine.training.round_data import RunningRound
 from node.engine.training.starts import start_digest
 from node.engine.training.threads import to_thread_if_large
@@ -68,6 +74,7 @@ class Server:
             Served(LeavesRequest, self._why_no_leaves, self._leaves),
             Served(ResultRequest, self._why_no_result, self._result),
             Served(ModelRequest, self._why_no_model, self._model),
+            Served(ModelTailRequest, self._why_no_model, self._model),
         )
 
     def _why_no_statistics(self, peer: OrgId, request: StatisticsRequest) -> str | None:
@@ -168,8 +175,13 @@ class Server:
         size = await asyncio.to_thread(self._store.size_of, path, request.model)
         if size is None:
             raise BulkRefused("this member does not have the model")
+        start = request.start if isinstance(request, ModelTailRequest) else 0
+        if not 0 <= start < size:
+            # The peer's part of the file is false. A short message ends its download, which then fails verification.
+            yield b"\0"
+            return
         # Stream the file. Loading it whole for eight slow readers per participant would take gigabytes.
-        for begin in range(0, size, PIECE_BYTES):
+        for begin in range(start, size, PIECE_BYTES):
             yield await asyncio.to_thread(self._store.part_of, path, begin, PIECE_BYTES)
 
     def _is_start(self, job_view: JobView, request: ModelRequest) -> bool:

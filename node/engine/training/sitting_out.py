@@ -14,6 +14,7 @@ from node.core.averaging import InputStatus, LedgerView, statistics_digest
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, FAILED_RULE, LOST_RULE, PERMISSION_RULE, SUM_RULE
 from node.core.averaging.sum import RuleError, Total
 from node.engine.training.files import input_name
+from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.round_data import OwnInput, RunningRound
@@ -59,9 +60,10 @@ class InputChecker:
         if record.training_round == 0:
             statistics = await asyncio.to_thread(store.statistics, job.id)
             return OwnInput(record.base, None if statistics is None else statistics_digest(statistics))
-        own = await asyncio.to_thread(
-            store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
-        )
+        async with Heartbeat("checking its stored update", step.watch, self._services.clock):
+            own = await asyncio.to_thread(
+                store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
+            )
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             # An early update of another model never counted, so it was never served and may be replaced.
             return OwnInput(record.base)

@@ -19,9 +19,9 @@ from node.engine.exchange import File, Watch
 from node.engine.training.access import has_approved
 from node.engine.training.algorithms.fedavg import model_bytes_max
 from node.engine.training.files import file_digest
+from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.isolation import JobTasks
-from node.engine.training.requests import ModelRequest
-from node.engine.training.step import Services
+from node.engine.training.step import Services, model_download
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -63,6 +63,10 @@ class StartFiles:
         self._kept: dict[Digest, asyncio.Task[None] | None] = {}
         """The jobs that have a file or will get one, each with the task that gets it."""
         self._notes: dict[Digest, str] = {}
+        self._downloads: dict[Digest, File] = {}
+        """Incomplete downloads, which the next attempt resumes."""
+        self._watches: dict[Digest, Watch] = {}
+        """The round 0 that is waiting for each file. It must report the progress of a download that began earlier."""
 
     def path(self, job: Digest) -> Path:
         """The path of a job's start file."""
@@ -102,12 +106,15 @@ class StartFiles:
         )
         if not self.path(job.id).exists():
             self._notes[job.id] = note
+        self._watches[job.id] = watch
         try:
-            if (file := await self._get(job, watch)) is None:
+            if (file := await self._get(job)) is None:
                 self._services.log(note)
             while file is None:
-                file = await self._get(job, watch)
+                file = await self._get(job)
         finally:
+            if self._watches.get(job.id) is watch:
+                del self._watches[job.id]
             self._notes.pop(job.id, None)
         return file
 
@@ -120,25 +127,36 @@ class StartFiles:
         """Get the file while its proposer is online, which it need not be when the job starts."""
         # Round 0 tries again, and reports the error.
         with suppress(LearnerError, OSError):
-            while await self._get(job, Watch()) is None and job.proposer != self._services.org:  # noqa: ASYNC110 a retry
+            while await self._get(job) is None and job.proposer != self._services.org:  # noqa: ASYNC110 a retry
                 await asyncio.sleep(RETRY_S)
 
-    async def _get(self, job: JobView, watch: Watch) -> bytes | None:
+    async def _get(self, job: JobView) -> bytes | None:
         """Store and return the file; None if nobody provides it now."""
         start = JobSpec.lenient(job.terms.recipe).start
         assert start is not None
         digest = Digest(bytes.fromhex(start.sha256))
+        watch, clock = self._watch_of(job.id), self._services.clock
         async with self._locks[job.id]:
-            if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
-                return file
-            file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
+            async with Heartbeat("loading the initial model", watch, clock):
+                if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
+                    return file
+                file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
             if file is None and has_approved(job, self._services.org):
-                piece = File(ModelRequest(job.id, 0, digest), digest, model_bytes_max(start.values))
-                file = await self._fetch(job, piece, watch)
+                if job.id not in self._downloads:
+                    self._downloads[job.id] = model_download(job, 0, digest, model_bytes_max(start.values))
+                file = await self._fetch(job, self._downloads[job.id], watch)
             if file is not None:
-                await asyncio.to_thread(self._store, job, digest, file)
+                self._downloads.pop(job.id, None)
+                async with Heartbeat("storing the initial model", watch, clock):
+                    await asyncio.to_thread(self._store, job, digest, file)
                 self._on_stored()
             return file
+
+    def _watch_of(self, job: Digest) -> Watch:
+        return Watch(
+            lambda peer: self._watches.get(job, Watch()).arrived(peer),
+            lambda detail: self._watches.get(job, Watch()).waiting(detail),
+        )
 
     def _local_copies(self, job: JobView, digest: Digest) -> list[Path]:
         """Where this member may have the file from the job's proposer, or as a model that the proposer has too."""
@@ -175,6 +193,7 @@ class StartFiles:
         if getting is not None:
             getting.cancel()
         self._locks.pop(job, None)
+        self._downloads.pop(job, None)
         try:
             await asyncio.to_thread(self.path(job).unlink, missing_ok=True)
         except OSError as error:

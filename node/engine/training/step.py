@@ -7,15 +7,16 @@ from functools import partial
 from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, Work
-from node.engine.exchange import CorruptSources, Fetcher, Piece, Search, Watch
+from node.engine.exchange import CorruptSources, Fetcher, File, Piece, Search, Watch
 from node.engine.training.algorithms import Registry, algorithm_of
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import TrainingFiles
 from node.engine.training.heartbeat import Heartbeat
-from node.engine.training.requests import LeavesRequest
+from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest
 from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.training import JobView, TrainingRound
+from node.ledger.contracts.training.types import LARGE_MODELS_SINCE
 from node.ml.ports import Learner, LearnerError
 
 REFUSED_MS = 1_000
@@ -78,6 +79,12 @@ class Services:
 def leaves_request(step: Step, work: FetchLeaves) -> LeavesRequest:
     """The request for all of the leaves."""
     return LeavesRequest(step.job.id, step.record.training_round, work.owner, work.start, work.stop, work.start)
+
+
+def model_download(job: JobView, training_round: int, digest: Digest, bytes_max: int) -> File:
+    """The download of a model or start file. It can resume if every member's release supports that."""
+    tail = partial(ModelTailRequest, job.id, training_round, digest) if job.protocol >= LARGE_MODELS_SINCE else None
+    return File(ModelRequest(job.id, training_round, digest), digest, bytes_max, tail)
 
 
 def root_of(record: TrainingRound, owner: OrgId) -> Digest:

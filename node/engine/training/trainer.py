@@ -6,6 +6,7 @@ from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
 from node.core.averaging.sum import Contribution, Layout, pack_update
 from node.core.averaging.sum.leaves import SEED_BYTES
+from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.models import Models
 from node.engine.training.report import Report
@@ -46,9 +47,10 @@ class Trainer:
             return await self._evaluate(step, previous)
         if job.aggregation.secure:
             await self._secure.require_key(job)
-        own = await asyncio.to_thread(
-            store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
-        )
+        async with Heartbeat("training", step.watch, self._services.clock):
+            own = await asyncio.to_thread(
+                store.update, job.id, record.training_round, job.leaf_values, job.options.leaf_hash
+            )
         if own is None or (own.base, own.exponent) != (record.base, record.exponent):
             own = await self._contribute(step, previous)
         encoded = own.encoded
@@ -96,7 +98,8 @@ class Trainer:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
         contribution = await algorithm.contribute(base.state, step.record, site)
         weight = algorithm.weight(self._services.org)
-        own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
+        async with Heartbeat("storing its update", step.watch, self._services.clock):
+            own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
         # With `max_update`, the algorithm names the tensors.
         if own.encoded.clipped and not step.job.aggregation.max_update_billionths:
             site.warn([_clipping_note(own)])

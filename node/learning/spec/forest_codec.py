@@ -19,11 +19,11 @@ from node.learning.spec.fields import StrictModel, Text
 from node.learning.spec.forest import LEAF, Feature, Forest, Objective, Tree
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
-from node.learning.spec.recipe import CLASSES_MIN, COLUMNS_MAX, PARAMETERS_MAX, Recipe, canonical_json
+from node.learning.spec.recipe import CLASSES_MIN, COLUMNS_MAX, Recipe, canonical_json
 from node.learning.spec.trees import DEPTH_MAX, ESTIMATORS_MAX
 from node.ml.ports import LearnerError
 
-FOREST_BYTES_MAX: Final = 4 * PARAMETERS_MAX
+FOREST_BYTES_MAX: Final = 256 << 20
 TREES_MAX: Final = 2**18
 SET_MEMBERS_MAX: Final = 2**26
 """Limit on the categories that go right, over all splits. Each takes one bit when encoded, but 8 bytes in memory."""

@@ -43,8 +43,8 @@ SOURCE_CHARACTERS_MAX: Final = 24 * 1024
 """Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
 EXTRA_FILES_MAX: Final = 64
 SHARED_FILE_BYTES_MAX: Final = 64 << 30
-PARAMETERS_MAX: Final = 2**26
-"""Limit on a model's float32 values (256 MiB)."""
+PARAMETERS_MAX: Final = 2**28
+"""Limit on a model's float32 values (1 GiB). Earlier protocol versions have a lower one: see `size`."""
 StartVersion = Literal[1, 2, 3]
 PLAIN_PYTORCH_VERSION: Final = 3
 """The `Start` version from which programs train as in plain PyTorch."""
@@ -159,7 +159,7 @@ class Start(StrictModel):
     sha256: Sha256
     """SHA-256 of the file."""
     values: int = Field(ge=1, le=PARAMETERS_MAX)
-    """Number of float32 values in the file."""
+    """Number of float32 values in the file. More than 67,108,864 need protocol version 3."""
     frozen: Sha256 | None = None
     """Digest of the frozen tensors, which must be identical at every participant."""
     version: StartVersion = 1

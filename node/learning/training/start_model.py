@@ -11,7 +11,8 @@ from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
 from node.learning.spec.columns import Numeric
 from node.learning.spec.modelfile import start_of, write_start
-from node.learning.spec.recipe import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
+from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
+from node.learning.spec.size import require_size
 from node.learning.training.model import check_private_program
 from node.ml.ports import LearnerError
 
@@ -21,11 +22,7 @@ def build_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSI
     module = build_reproducibly(recipe)
     plain = instance_variances(module) if version >= PLAIN_PYTORCH_VERSION else ()
     shared = shared_tensors(module, plain)
-    if (values := sum(value.numel() for value in shared.values())) > PARAMETERS_MAX:
-        raise LearnerError(
-            f"The model has {values:,} values to average, but the limit is {PARAMETERS_MAX:,}. Use a smaller model, "
-            "or train only a part of it, such as LoRA adapters: frozen parameters don't count."
-        )
+    require_size(sum(value.numel() for value in shared.values()))
     tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared.items()}
     if names := [name for name, value in tensors.items() if not np.isfinite(value).all()]:
         raise LearnerError(

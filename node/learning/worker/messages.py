@@ -17,6 +17,7 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
 from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
+from node.learning.spec.trees import WORDS_MAX
 from node.learning.worker.local_state import LOCAL_BYTES_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation
 from node.ml.selection import METRIC_NAME
@@ -163,7 +164,7 @@ class HistogramsReply(StrictModel):
     """Reply to `histograms`. The body is the contribution's words."""
 
     kind: Literal["done"]
-    parts: tuple[Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX, multiple_of=4)]]
+    parts: tuple[Annotated[int, Field(ge=0, le=4 * WORDS_MAX, multiple_of=4)]]
     metrics: EvaluationMessage | None
 
 

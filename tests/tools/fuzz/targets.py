@@ -32,7 +32,13 @@ from node.base.types import (
 from node.edge.vault import Download
 from node.engine.exchange.requests import Ask
 from node.engine.sync.requests import Offers, SnapshotChunkRequest, SnapshotHeadRequest
-from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
+from node.engine.training.requests import (
+    LeavesRequest,
+    ModelRequest,
+    ModelTailRequest,
+    ResultRequest,
+    StatisticsRequest,
+)
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -90,6 +96,7 @@ REQUESTS: tuple[Any, ...] = (
     KeyRequest,
     LeavesRequest,
     ModelRequest,
+    ModelTailRequest,
     RecordRequest,
     ResultRequest,
     SnapshotChunkRequest,

@@ -7,6 +7,7 @@ Linux's /proc is.
 
 import asyncio
 import os
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -38,8 +39,12 @@ class _Carried:
 class Wires:
     """All wires of one network. `async with` opens and closes the relays."""
 
-    def __init__(self, orgs: tuple[OrgId, ...], pids: Pids) -> None:
-        """`pids` are the daemons that run now."""
+    def __init__(self, orgs: tuple[OrgId, ...], pids: Pids, *, metered: bool = False) -> None:
+        """`pids` are the daemons that run now. With `metered`, the wires count each member's bytes."""
+        self.sent = Counter[OrgId]()
+        self.received = Counter[OrgId]()
+        self._metered = metered
+        self._counted = asyncio.Event()
         self._orgs = orgs
         self._pids = pids
         self._targets: dict[OrgId, str] = {}
@@ -99,6 +104,12 @@ class Wires:
         for gate in self._open.values():
             gate.set()
 
+    async def until_received(self, org: OrgId, size: float) -> None:
+        """Wait until metered wires have delivered this many bytes to the member."""
+        while self.received[org] < size:
+            self._counted.clear()
+            await self._counted.wait()
+
     def _find_pairs(self) -> None:
         """From now on it matters who dialled each connection: those that there are, and those that come."""
         if not self._well:
@@ -131,7 +142,7 @@ class Wires:
     async def _carry(self, carried: _Carried, near: asyncio.StreamReader, near_out: asyncio.StreamWriter) -> None:
         outs, target = [near_out], carried.target
         try:
-            if not self._well:
+            if self._metered or not self._well:
                 carried.pair = _pair(owners_of({carried.port}, self._pids()).get(carried.port), target)
             if carried.pair in self._refused or target not in self._targets:
                 return
@@ -139,8 +150,8 @@ class Wires:
             far, far_out = await asyncio.open_connection(host, int(port))
             outs.append(far_out)
             pumps = [
-                asyncio.create_task(self._pump(carried, near, far_out)),
-                asyncio.create_task(self._pump(carried, far, near_out)),
+                asyncio.create_task(self._pump(carried, near, far_out, is_to_target=True)),
+                asyncio.create_task(self._pump(carried, far, near_out, is_to_target=False)),
             ]
             try:
                 await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
@@ -155,13 +166,19 @@ class Wires:
             for out in outs:
                 out.close()
 
-    async def _pump(self, carried: _Carried, source: asyncio.StreamReader, out: asyncio.StreamWriter) -> None:
+    async def _pump(
+        self, carried: _Carried, source: asyncio.StreamReader, out: asyncio.StreamWriter, *, is_to_target: bool
+    ) -> None:
         while piece := await source.read(PIECE_BYTES_MAX):
             if not self._well and carried.pair is not None:
                 await self._gate(carried.pair).wait()
                 delay_s = self._delays_s.get(carried.pair)
                 if delay_s is not None:
                     await asyncio.sleep(delay_s)
+            if self._metered:
+                for org in carried.pair or ():
+                    (self.received if (org == carried.target) == is_to_target else self.sent)[org] += len(piece)
+                self._counted.set()
             out.write(piece)
             await out.drain()
 

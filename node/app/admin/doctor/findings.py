@@ -100,7 +100,8 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
     """Whether the daemon is running and responding."""
     if snapshot.daemon is not None:
         message = f"running version {snapshot.daemon.version}, using {snapshot.daemon.memory_mb:.0f} MB of memory"
-        if snapshot.daemon.memory_mb > MEMORY_MB_HIGH:
+        # A job needs several times the size of its model.
+        if snapshot.daemon.memory_mb > MEMORY_MB_HIGH and not snapshot.daemon.is_training:
             advice = "restart it when the network is idle, and report the memory use as a bug"
             yield Finding("daemon", Severity.WARNING, message, advice)
         else:

@@ -324,6 +324,7 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         held={name: tuple(keys) for name, keys in status["keys"].items()},
         version=status["version"],
         memory_mb=status["memory_mb"],
+        is_training=status.get("job") is not None,
         silent_until=status.get("silent_until"),
         silent_because=status.get("silent_because"),
         halt_at=status.get("halt_at"),

@@ -197,6 +197,7 @@ class DaemonInfo:
     """For each peer that probed this member, the addresses at which it could connect."""
     failures: dict[str, str] = field(default_factory=dict)
     """The last unexpected error of each daemon component."""
+    is_training: bool = False
     failing_jobs: dict[str, str] = field(default_factory=dict)
     """By job id, why this member cannot train in a running job."""
     compute_error: str | None = None

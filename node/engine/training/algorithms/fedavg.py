@@ -15,9 +15,10 @@ from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, 
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
-from node.learning.spec.preprocessing import pooled_layers, read_preprocessing
+from node.learning.spec.preprocessing import declared_length, pooled_layers, read_preprocessing
+from node.learning.spec.size import require_size
 from node.learning.worker.output_checks import check_statistics
-from node.ledger.contracts.training import TrainingRound
+from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError, Statistics
@@ -27,6 +28,14 @@ from node.ml.precision import precision_notes, precision_report
 def model_bytes_max(values: int) -> int:
     """The maximum size of a file with this many parameters."""
     return 4 * values + STATE_OVERHEAD_BYTES_MAX
+
+
+def _declared_values(recipe: bytes) -> int:
+    try:
+        return declared_length(JobSpec.parse(recipe).recipe)
+    except LearnerError:
+        # The approval rejects an invalid recipe with a better message.
+        return 0
 
 
 _SCRIPT_HEADROOM_BITS: Final = 6
@@ -44,6 +53,7 @@ class FedAvg(Algorithm):
 
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
         model = await self.learner.prepare(self.job.id, self.job.terms.recipe, statistics, start)
+        require_size(model.length, self.job.protocol)
         header = await asyncio.to_thread(self._header, model.preprocessing, model.initial)
         length = model.length + self._buffers(model.preprocessing).added
         return Initial(State(model.initial, header, model.preprocessing), length, model.notes)
@@ -51,6 +61,7 @@ class FedAvg(Algorithm):
     def open(self, file: bytes) -> State:
         preprocessing, parameters = modelfile.open_model(file)
         require_approved(self.job.terms.recipe, preprocessing)
+        require_size(len(parameters) // 4, self.job.protocol)
         return State(parameters, file[: len(file) - len(parameters)], preprocessing)
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
@@ -62,7 +73,8 @@ class FedAvg(Algorithm):
             await site.record_loss(trained.loss)
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
-        quantizer, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
+        async with site.heartbeat("encoding its update"):
+            quantizer, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
         site.warn([*trained.warnings, *notes])
         return quantizer
 
@@ -80,6 +92,9 @@ class FedAvg(Algorithm):
     def check_terms(self) -> None:
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
+        if self.job.state is JobState.PROPOSED:
+            # Round 0 determines the real size, which `initial` and `open` check.
+            require_size(_declared_values(self.job.terms.recipe), self.job.protocol)
 
     def layout(self, state: State) -> Layout:
         buffers = self._buffers(state.preprocessing)
@@ -148,8 +163,7 @@ class FedAvg(Algorithm):
         return quantizer, precision_notes(report, max_update)
 
     def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
-        file = modelfile.write_model(preprocessing, parameters)
-        return file[: len(file) - len(parameters)]
+        return modelfile.model_header(preprocessing, parameters)
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers(

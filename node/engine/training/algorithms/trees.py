@@ -20,7 +20,7 @@ from node.engine.training.boosting_log import BoostingProgress
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.forest import Forest
-from node.learning.spec.forest_codec import encode_forest, forest_of
+from node.learning.spec.forest_codec import FOREST_BYTES_MAX, encode_forest, forest_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
@@ -134,7 +134,7 @@ class Trees(Algorithm):
 
     @property
     def state_bytes_max(self) -> int:
-        return modelfile.MODEL_FILE_BYTES_MAX
+        return FOREST_BYTES_MAX + modelfile.HEADER_BYTES_MAX
 
     async def evaluate(self, state: State, site: Site) -> Evaluation | None:
         if not self._recipe.held_out:

@@ -34,6 +34,8 @@ from node.ledger.contracts.training.store import (
     training_round,
 )
 from node.ledger.contracts.training.types import (
+    LARGE_MODEL_VALUES_MAX,
+    LARGE_MODELS_SINCE,
     MODEL_VALUES_MAX,
     REASON_CHARACTERS_MAX,
     Commit,
@@ -210,8 +212,9 @@ def pass_on(context: Context, call: PassOn) -> None:
 def prepared(context: Context, call: Prepared) -> None:
     """Report the result of combining the candidates' statistics. A quorum of equal results opens training round 1."""
     open_ = load_reported(context, call.job, 0, Phase.PREPARING, call.attempt)
-    if not 1 <= call.length <= MODEL_VALUES_MAX:
-        raise Rejected("bad-length", f"a model has 1 to {MODEL_VALUES_MAX} values")
+    length_max = LARGE_MODEL_VALUES_MAX if context.protocol >= LARGE_MODELS_SINCE else MODEL_VALUES_MAX
+    if not 1 <= call.length <= length_max:
+        raise Rejected("bad-length", f"a model has 1 to {length_max} values")
     if not _report(open_, PreparedBy(context.org, call.preparation, call.model, call.length)):
         open_.save()
         return

@@ -31,6 +31,9 @@ LEAF_VALUES_MAX = 1 << 14
 LEAVES_EACH_MIN = 64
 """The leaf size doubles until each participant sums at most this many leaves, or the size limit is reached."""
 MODEL_VALUES_MAX = 1 << 28
+LARGE_MODELS_SINCE = 3
+LARGE_MODEL_VALUES_MAX = (1 << 29) + (1 << 24)
+"""The update of a model with 2²⁸ values, if its buffers add a second limb each, and BatchNorm adds its moments."""
 
 
 class JobState(enum.IntEnum):

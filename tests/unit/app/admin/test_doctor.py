@@ -117,6 +117,10 @@ def test_what_to_type_names_the_members_folder():
     assert "start it: lepton --dir north run" in {found.advice for found in examine(seen)}
 
 
+def test_a_job_may_use_much_memory():
+    assert {found.severity for found in examine(daemon(memory_mb=4_000.0, is_training=True))} == {Severity.OK}
+
+
 def test_a_healthy_member_has_only_good_news_from_every_area():
     findings = examine(HEALTHY)
 

@@ -15,7 +15,13 @@ from node.edge.storage.sealed import FileSealer
 from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
 from node.engine.training.files import MODELS_KEPT, TrainingFiles, file_digest
-from node.engine.training.requests import LeavesRequest, ModelRequest, ResultRequest, StatisticsRequest
+from node.engine.training.requests import (
+    LeavesRequest,
+    ModelRequest,
+    ModelTailRequest,
+    ResultRequest,
+    StatisticsRequest,
+)
 from node.engine.training.round_data import OwnInput, RoundData, RunningRound
 from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, LeafHash, Prepared, Reduced
@@ -220,6 +226,12 @@ async def test_a_model_goes_to_participants_once_its_training_round_is_closed(de
     assert b"".join(await desk.ask(M1, request)) == b"the model"
     assert "participants" in await desk.refused(OTHER, request)
     assert "no such model" in await desk.refused(M1, ModelRequest(desk.id, 1, Digest(bytes(32))))
+
+
+@pytest.mark.parametrize(("start", "tail"), [(4, b"model"), (9, b"\0"), (2**62, b"\0")])
+async def test_the_tail_of_a_model_is_never_empty(desk, start, tail):
+    desk.to("closed")
+    assert b"".join(await desk.ask(M1, ModelTailRequest(desk.id, 1, desk.model, start))) == tail
 
 
 async def test_slow_readers_of_a_model_do_not_hold_it_in_memory(desk):

@@ -706,6 +706,17 @@ def test_statistics_that_cannot_be_got_drop_a_candidate_and_the_reports():
     assert world.round.cohort == ("m0", "m1", "m2")
 
 
+@pytest.mark.parametrize(("protocol", "length_max"), [(2, 2**28), (3, 2**29 + 2**24)])
+def test_the_longest_update_depends_on_the_protocol_version(protocol, length_max):
+    world = World(protocol=protocol).approve_all()
+    for org in world.orgs:
+        world.commit(org)
+
+    too_long = Prepared(world.id, 0, digest_of(1), digest_of(2), length_max + 1)
+    assert world.refused("m0", "prepared", too_long) == "bad-length"
+    world.call("m0", "prepared", Prepared(world.id, 0, digest_of(1), digest_of(2), length_max))
+
+
 def test_preparation_needs_a_quorum_of_equal_outcomes():
     world = World().approve_all()
     for org in world.orgs:

@@ -1,0 +1,120 @@
+"""A member's link is cut for two minutes in mid-transfer, and no chunk that has arrived is sent again."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from node.base.types import Digest
+from node.engine.exchange import PIECE_BYTES
+from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest, ResultRequest
+from node.ledger.contracts.training import Approve, JobState
+from tests.tools.secure_world import assert_weighted_mean, secure_world
+from tests.tools.start_world import StartWorld
+
+pytestmark = pytest.mark.virtual_time
+
+CUT_S = 120
+VICTIM = "m1"
+START = bytes(range(256)) * (PIECE_BYTES // 256) + b"rest"
+
+
+class Cut:
+    """Partitions the victim once it has received `chunks` chunks in response to requests of this type."""
+
+    def __init__(self, world, request_type, chunks):
+        self.world, self.has_begun = world, asyncio.Event()
+        self.received = Counter()
+        """How often each of those chunks has arrived."""
+        served = set()
+
+        def on_served(server, peer, request, chunk):
+            if peer == VICTIM and isinstance(request, request_type):
+                served.add(bytes(chunk))
+
+        def on_arrival(sender, receiver, chunk):
+            if receiver == VICTIM and chunk in served:
+                self.received[chunk] += 1
+                if self.received.total() == chunks:
+                    world.partitioned.add(VICTIM)
+                    self.has_begun.set()
+            return chunk
+
+        world.on_served, world.tamper = on_served, on_arrival
+        world.members[VICTIM].chunk_s = 0.01
+
+    async def sit_out(self):
+        await asyncio.wait_for(self.has_begun.wait(), 60)
+        await asyncio.sleep(CUT_S)
+        self.world.partitioned.clear()
+        self.world.members[VICTIM].follow()
+
+
+@pytest.mark.parametrize("request_type", [LeavesRequest, ResultRequest])
+async def test_a_secure_round_resumes_with_the_member(tmp_path, request_type):
+    # Each range has two chunks.
+    async with secure_world(tmp_path, 3, length=1_800_000) as world:
+        cut = Cut(world, request_type, 1)
+        world.approve()
+
+        await cut.sit_out()
+
+        await assert_weighted_mean(world)
+        assert world.record(1).candidates == tuple(world.orgs)
+        assert set(cut.received.values()) == {1}
+        assert len(cut.received) > 1
+
+
+@pytest.mark.parametrize(("protocol", "repeats"), [(3, 1), (2, 2)])
+async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, protocol, repeats):
+    async with StartWorld(tmp_path, 3, protocol=protocol, minimum=3) as world:
+        cut, tags = Cut(world, ModelRequest, 1), set()
+        record = world.on_served
+        world.on_served = lambda *served: (tags.add(served[2].TAG), record(*served))
+        world.stage("m0", START)
+        world.propose("m0", START)
+        world.call(VICTIM, "approve", Approve(world.id, Digest(bytes(32)), 100))
+
+        await cut.sit_out()
+        # Relays would encrypt the chunks.
+        await asyncio.sleep(60)
+        for org in ("m0", "m2"):
+            world.call(org, "approve", Approve(world.id, Digest(bytes(32)), 100))
+
+        await world.finished()
+        assert world.members[VICTIM].learner.starts == [START]
+        assert cut.received[START[:PIECE_BYTES]] == repeats
+        assert (ModelTailRequest.TAG in tags) == (protocol == 3)
+
+
+async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path):
+    async with secure_world(tmp_path, 3, length=1_200_000) as world:
+        member = world.members[VICTIM]
+        member.learner.gate.clear()
+        world.approve()
+        await member.learner.began.wait()
+        await member.stop()
+        next(member.folder.glob("models/*/round-0.safetensors")).unlink()
+        member.learner.gate.set()
+        cut = Cut(world, ModelRequest, 1)
+        member.start()
+
+        await cut.sit_out()
+
+        await assert_weighted_mean(world)
+        (first, *_) = cut.received
+        assert cut.received[first] == 1
+
+
+async def test_members_that_are_still_downloading_the_start_file_are_not_late(tmp_path):
+    async with StartWorld(tmp_path, 4, progress_deadline_ms=5_000) as world:
+        start = START[:PIECE_BYTES] * 2 + b"rest"
+        world.members[VICTIM].chunk_s = 4
+        world.stage("m0", start)
+        world.propose("m0", start, minimum=4)
+        world.approve()
+
+        await world.until(lambda job: job.state is not JobState.PREPARING)
+
+        assert world.record(0).lates == ()
+        assert world.record(0).candidates == tuple(world.orgs)
