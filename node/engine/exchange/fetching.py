@@ -281,7 +281,8 @@ class Fetcher:
                         run.record_progress(source.org, self._clock.now().mono_ms)
             self._measure(source, progress)
         except LinkError as error:
-            fault = str(error)
+            # The transport's frames refer to the error. That cycle would keep the piece until a full collection.
+            fault, error.__traceback__ = str(error), None
             if isinstance(error, TooSlow):
                 # A transfer this slow doesn't count as progress.
                 run.quiet_since_ms = quiet_since_ms

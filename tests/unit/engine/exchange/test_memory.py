@@ -8,6 +8,7 @@ from hashlib import sha256
 
 import pytest
 
+from node.base.ports import LinkError
 from node.base.types import Digest, OrgId
 from node.edge.vault import ChunkStorage
 from node.engine.exchange import CorruptSources, File, Search
@@ -53,6 +54,25 @@ async def test_a_finished_fetch_frees_its_piece(way):
 
     with suppress(CorruptSources):
         await links["ada"].fetcher.fetch(Search(piece, lambda: [BOB]))
+    reference = weakref.ref(piece)
+    del piece
+    await settle()
+
+    assert reference() is None
+
+
+async def test_a_broken_link_does_not_keep_the_piece():
+    links, piece = Links("ada", "bob"), File(PartsRequest(0, 1), Digest(sha256(CONTENT).digest()), 100)
+    links["bob"].serve(Archive([CONTENT]).served())
+    error = LinkError("bob disconnected")
+
+    def break_once(sender, receiver, message):
+        links.tamper = lambda sender, receiver, message: message
+        # Like the transport, this refers to the error from a frame of its traceback.
+        raise error
+
+    links.tamper = break_once
+    await links["ada"].fetcher.fetch(Search(piece, lambda: [BOB]))
     reference = weakref.ref(piece)
     del piece
     await settle()
