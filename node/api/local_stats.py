@@ -110,7 +110,8 @@ class LocalStats(Queries):
         uses = request.uses([*column_names(source, self._read_as), SITE])
         # A missing code must not become a level.
         read_as = with_missing_codes(source, self._read_as, self._choices)
-        draft = local_plan(source, read_as, [name for name, is_factor in uses.items() if is_factor])
+        names = [name for name in {**uses, **self._choices.missing, **self._choices.real} if name != SITE]
+        draft = local_plan(source, read_as, [name for name, is_factor in uses.items() if is_factor], names)
         for name in uses:
             if name in draft.left_out:
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")

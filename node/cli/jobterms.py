@@ -11,7 +11,7 @@ from node.cli.common import print_table
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import counted_noun
+from node.learning.spec.privacy import count_heading
 
 
 def print_job(job: Job, error: str = "") -> None:
@@ -19,7 +19,10 @@ def print_job(job: Job, error: str = "") -> None:
     print_table(job["name"], ["", ""], [(name, value) for name, value in _terms(job, error) if value])
     print_protections(job["protections"])
     print_waived_protections(job["recipe"])
-    columns = ["member", "status", f"training {counted_noun(job.get('privacy_unit'))}", "weight", "data sets"]
+    recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
+    is_private, holds_out = bool(recipe.get("privacy")), bool(recipe.get("held_out"))
+    count = count_heading(job.get("privacy_unit"), is_private=is_private, holds_out=holds_out)
+    columns = ["member", "status", count, "weight", "data sets"]
     print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
     print_table("recipe", ["", ""], _recipe(job["recipe"], job["id"]))
 

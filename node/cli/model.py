@@ -31,7 +31,7 @@ from node.cli.metrics import number
 from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import counted_noun, describe_privacy
+from node.learning.spec.privacy import count_heading, describe_privacy
 from node.learning.trees.objectives import child_weight_of
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
@@ -207,7 +207,9 @@ def show(
             for org, part in record["contributors"].items()
         ]
         if info.trees is None:
-            count = f"training {counted_noun(recipe.privacy_unit)}"
+            count = count_heading(
+                recipe.privacy_unit, is_private=recipe.privacy is not None, holds_out=bool(recipe.held_out)
+            )
             print_table("contributors", ["member", count, "held-out metric", "data hash"], contributors)
         else:
             print_table(

@@ -139,19 +139,24 @@ def is_customary_code(value: float) -> bool:
     return value in (7, 8, 9) or value in range(-9, 0) or abs(value) in _LONG_CODES
 
 
-def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "") -> str:
-    """Name each column, value and row count, and the options that declare or confirm them after `prefix`."""
+def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "", invalid: Sequence[SuspectedCode] = ()) -> str:
+    """Name each column, value and row count, and the options that declare or confirm them after `prefix`.
+
+    `invalid` are further codes that cannot be confirmed, such as a 7 in a boolean column.
+    """
+    every = [*invalid, *codes]
     by_column: dict[str, list[str]] = {}
-    for code in codes:
+    for code in every:
         by_column.setdefault(code.column, []).append(f"{code.value} in {code.rows:,} row{'s' * (code.rows != 1)}")
     findings = "; ".join(f"column {column} has {', '.join(values)}" for column, values in by_column.items())
     missing, real = (
-        " ".join(f"{option} {shlex.quote(f'{prefix}{code.column}={code.value}')}" for code in codes)
-        for option in ("--missing", "--real")
+        " ".join(f"{option} {shlex.quote(f'{prefix}{code.column}={code.value}')}" for code in listed)
+        for option, listed in (("--missing", every), ("--real", codes))
     )
-    if len(codes) == 1:
-        return f"{findings}, which looks like a missing-value code. If it is, pass {missing}. If not, pass {real}"
-    return f"{findings}, which look like missing-value codes. If they are, pass {missing}. If not, pass {real}"
+    otherwise = f". If not, pass {real}" if codes else ""
+    if len(every) == 1:
+        return f"{findings}, which looks like a missing-value code. If it is, pass {missing}{otherwise}"
+    return f"{findings}, which look like missing-value codes. If they are, pass {missing}{otherwise}"
 
 
 def _without_float32_error(distinct: Floats) -> Floats:
@@ -327,6 +332,8 @@ def _is_unsigned(rest: _Histogram, codes: _Histogram) -> bool:
     is_quantity, is_repeated = len(positive) >= QUANTITY_VALUES_MIN, codes.total >= 3
     if (is_quantity or is_repeated) and positive.quantile(0.05 if is_repeated else 0) >= 10 * -codes.values[-1]:
         return True
+    if is_quantity and _starts_at_zero(rest, codes):
+        return True
     if not np.isin(codes.values, (-1, -7, -8, -9)).any():
         return False
     if is_quantity and is_repeated and positive[positive.values % 1 != 0].total >= 0.8 * positive.total:
@@ -338,6 +345,15 @@ def _is_unsigned(rest: _Histogram, codes: _Histogram) -> bool:
             return True
     is_regular = len(rest) > 1 and np.diff(rest.values[:NEIGHBORS]).min() < rest.values[0] - codes.values[-1]
     return bool(is_regular or codes.values[0] == -9) and _ends_before(-rest, -codes)
+
+
+def _starts_at_zero(rest: _Histogram, codes: _Histogram) -> bool:
+    """Whether a wide quantity is common at 0 and then breaks off, like cigarettes per day. A signed one tapers."""
+    zeros, positive = rest.rows[0], rest[1:]
+    is_wide = positive.quantile(0.75) >= 3 * -codes.values[0]
+    if rest.values[0] != 0 or len(codes) > 2 or codes.values[-1] < -3 or not is_wide:
+        return False
+    return bool(zeros >= max(SPIKE_ROWS_MIN, 2 * codes.total, 0.75 * positive.rows[:NEIGHBORS].max()))
 
 
 def _spikes(column: _Histogram) -> list[float]:

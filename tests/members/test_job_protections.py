@@ -76,13 +76,15 @@ async def test_the_views_name_the_unit_as_text_and_count_persons(tmp_path, capsy
 
         job_page, data_page = [(await browser.open(path))[2] for path in (f"/jobs/{proposed.id}", "/data")]
         chinese = (await browser.open(f"/jobs/{proposed.id}", **{"Accept-Language": "zh"}))[2]
-        print_job(await member.jobs.get(proposed.id))
+        print_job(job := await member.jobs.get(proposed.id))
+        printed = capsys.readouterr().out
+        print_job(job | {"recipe": job["recipe"] | {"held_out": True}})
 
     assert "<dt>Training persons</dt><dd>77</dd>" in job_page
     for page in (job_page, data_page, chinese):
         assert html.escape(unit) in page
         assert unit not in page
-    printed = capsys.readouterr().out
+    assert "persons incl. held-out" in capsys.readouterr().out
     assert "training persons" in printed
     assert unit in printed
 

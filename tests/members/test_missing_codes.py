@@ -47,6 +47,8 @@ async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp
 
         with pytest.raises(DaemonRefused, match=STOP):
             await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9"])
+        with pytest.raises(DaemonRefused, match=r"In the whole table.* --missing ill=9 --missing weight=999"):
+            await network.clients["m1"].jobs.approve(id_, **data)
         with pytest.raises(DaemonRefused, match="wieght"):
             await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "wieght=999"])
         outcome = await network.clients["m1"].jobs.approve(id_, **data, missing=["ill=9", "weight=999"])

@@ -6,9 +6,9 @@ The plan goes on the ledger, so neither it nor its comments have a level with fe
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import combinations
+from itertools import combinations, product
 from typing import Any
 
 import numpy as np
@@ -50,12 +50,22 @@ from node.analytics.spec.plan import (
     Plan,
     parse_plan,
 )
-from node.tables import DraftColumn, Rows, TableSource, as_text, find_missing_codes, open_rows, plain, typed
+from node.tables import (
+    DraftColumn,
+    Rows,
+    TableSource,
+    as_text,
+    column_names,
+    find_missing_codes,
+    open_rows,
+    plain,
+    typed,
+)
 from node.tables.identifiers import is_named_as_count, why_code, why_identifier
-from node.tables.matching import name_words
+from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.value_labels import PLACE_WORDS, with_event_last
+from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
 SHARED_LEVELS_MAX = 12
 """A column with more levels is left out if some are rare: every site would need an amendment for it."""
@@ -72,6 +82,11 @@ _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("al
 _UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
 _TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}
 _TIME_WORDS |= {"os", "pfs", "dfs", "rfs", "tte", "tstart", "tstop", "rfstime"}
+_TIME_COMPOUND = re.compile(
+    "time(?!(s|d|r|rs|ly|out|line|liness|zone|stamp|point|slot|ofday)$).+|(surv|event|death|obs|cens|fup?|followup)time"
+)
+"""Names without separators, such as `timedth` and `survtime`."""
+_EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "censor", "censored", "cens", "relapse"})
 _WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
 """As in `deaths_30_days`, which is not a time."""
 _TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
@@ -129,13 +144,18 @@ def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DE
     return _draft(source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(source, read_as, k)))
 
 
-def local_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Collection[str] = ()) -> Draft:
+def local_plan(
+    source: TableSource, read_as: ReadAs = AUTO_DETECT, factors: Collection[str] = (), names: Sequence[str] = ()
+) -> Draft:
     """The plan for a query on a local file, which nobody else sees. Raises `TableError` and `AnalyticsError`.
 
     It has every level and guesses no numeric missing code. Each numeric column may be a time or an exposure, and is
-    categorical only if it has just 0 and 1, or is one of the `factors`.
+    categorical only if it has just 0 and 1, or is one of the `factors`. Columns are spelled as in `names`.
     """
-    _, entries = _read(source, read_as, lambda column: _local(column, column.info.name in factors))
+    spellings = match_names(names, column_names(source, read_as)) if names else {}
+    own_factors = {*factors, *(own for own, name in spellings.items() if name in factors)}
+    _, entries = _read(source, read_as, lambda column: _local(column, column.info.name in own_factors))
+    entries = {spellings.get(name, name): entry for name, entry in entries.items()}
     return _draft(source, entries, {ALL: Cohort()}, K_DEFAULT, ())
 
 
@@ -326,6 +346,8 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     coded_rows = sum(rows for code, rows in markers.items() if as_number(code) is not None)
     codes = tuple(code for code in markers if coded_rows >= k or as_number(code) is None)
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
+    if unknown := [level for level in levels if is_nonresponse(level)]:
+        notes.append(f"{listed(unknown)} may mean missing; if so, move it from `levels` to `missing`")
     comment = "; ".join(notes)
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))
@@ -370,7 +392,9 @@ def _is_time(name: str) -> bool:
     words = set(name_words(name))
     if words & {"age", "id", "birth"} or words in ({"year"}, {"month"}, {"day"}) or _WINDOW.search(name):
         return False
-    return bool(words & _TIME_WORDS) or (len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES)
+    if words & _TIME_WORDS or any(map(_TIME_COMPOUND.fullmatch, words)):
+        return True
+    return len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES
 
 
 def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:
@@ -389,4 +413,19 @@ def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:
         cohorts[cohort_name(cohorts, (), group)] = Cohort(complete=group)
     if len(mostly_present := tuple(name for name in missing if 2 * missing[name] < rows)) > 1:
         cohorts["complete"] = Cohort(complete=mostly_present)
+    for pair in _survival_pairs({name: entries[name] for name in incomplete}):
+        if not any({*pair} == {*cohort.complete} for cohort in cohorts.values()):
+            cohorts[cohort_name(cohorts, (), pair)] = Cohort(complete=pair)
     return cohorts
+
+
+def _survival_pairs(entries: Mapping[str, _Entry]) -> list[tuple[str, str]]:
+    """The likely combinations of a time and an event column."""
+    columns = {name: entry.column for name, entry in entries.items()}
+    times = [name for name, column in columns.items() if isinstance(column, NumericColumn) and column.time_grid]
+    events = [
+        name
+        for name, column in columns.items()
+        if isinstance(column, CategoricalColumn) and len(column.levels) == 2 and _EVENT_WORDS & set(name_words(name))
+    ]
+    return list(product(times, events))[:TIME_COLUMNS_MAX]

@@ -225,14 +225,16 @@ def read_rows(
     for name, reader in readers.items():
         if isinstance(reader, NumberReader) or name not in choices.drop_undeclared:
             problems += reader.problems(plan.k)
+    suspected = suspected_codes(readers, choices, read_as)
     if problems:
         more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
-        raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *problems[:PROBLEMS_MAX], *more]))
+        lines = [*problems[:PROBLEMS_MAX], *more, *describe_suspected(suspected)]
+        raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *lines]))
     frame, kept = _frame(rows, readers, choices)
     notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
     if source.kind not in STATISTICAL_KINDS:
         notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
-    return SiteRows(frame, kept, tuple(notes), suspected_codes(readers, choices, read_as))
+    return SiteRows(frame, kept, tuple(notes), suspected)
 
 
 def read_unchecked(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> SiteRows:

@@ -7,6 +7,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.learning.data.additions import coded_differently, notes_on_additions
+from node.learning.data.code_scan import CODES_MAX
 from node.learning.data.codes import suspected_codes
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.features import require_enough_examples, rows_to_train_on, statistics_of
@@ -22,8 +23,6 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 from node.tables import SuspectedCode, describe_codes
 
-_CODES_MAX: Final = 300
-"""A reply's header is limited. Further codes are reported once these are declared."""
 _SCALE_MAX: Final = 10
 """Usual initializations and learning rates suit targets within this factor of 1."""
 
@@ -96,7 +95,7 @@ def summarize(
             "notes": notes,
             "reading": all_rows.reading,
             "outside": outside,
-            "codes": describe_codes(codes[:_CODES_MAX]) if codes else "",
+            "codes": describe_codes(codes[:CODES_MAX]) if codes else "",
         },
         blobs if len(blobs) == 1 else [merge_blobs(blobs)],
     )

@@ -5,7 +5,6 @@ because they end up in logs. This module runs in the worker and in commands, nev
 """
 
 import contextlib
-import json
 import shlex
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -18,6 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
+from node.learning.data.advice import SHOWN_ROWS_MIN, advice_on_classes, advice_on_codes, codes_among, missing_options
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
@@ -49,9 +49,6 @@ _EXACT_INTEGER_MAX: Final = float(1 << 53)
 """Above this, float64 cannot represent every integer."""
 MISSING: Final = -1
 UNKNOWN: Final = -2
-SHOWN_ROWS_MIN: Final = 5
-"""Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
-_SHOWN_CLASSES_MAX: Final = 20
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
@@ -221,7 +218,7 @@ def has_label(recipe: Recipe, table: pa.Table) -> Mask:
     cells = _normalize_cells(table[recipe.label_name])
     is_missing = np.asarray(cells.is_null())
     if isinstance(label, Numeric) and label.missing:
-        values, invalid = _parse_floats(cells, label.missing)
+        values, invalid = parse_floats(cells, label.missing)
         is_missing = np.isnan(values) & ~np.asarray(invalid)
     elif isinstance(label, Categorical):
         encoded = as_text(cells).dictionary_encode(null_encoding="encode")
@@ -379,7 +376,7 @@ def transformed(declared: Numeric, values: Floats) -> Floats:
 
 def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:
     """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
-    values, invalid = _parse_floats(column.cells, markers)
+    values, invalid = parse_floats(column.cells, markers)
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
     if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
@@ -389,7 +386,7 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
     return values
 
 
-def _parse_floats(cells: pa.Array, markers: Sequence[float | str]) -> tuple[Floats, pa.Array]:
+def parse_floats(cells: pa.Array, markers: Sequence[float | str]) -> tuple[Floats, pa.Array]:
     """Return the values, with NaN for missing and invalid cells, and a mask of the invalid ones."""
     if _is_text(cells) and (texts := [marker for marker in markers if isinstance(marker, str)]):
         cells = pc.if_else(pc.is_in(cells, pa.array(texts)), pa.scalar(None, pa.string()), cells)
@@ -491,10 +488,11 @@ def _require_known(declared: Categorical, cells: pa.Array, codes: Codes, is_priv
 
 def _booleans(column: _Column) -> Codes:
     values, invalid = typed("boolean", column.cells)
+    counts = _count_texts(column.cells.filter(invalid))
     column.reject_where(
         invalid,
         'expected true or false; if it is a count, the job must declare it as kind = "numeric". '
-        f"If the value is a missing code, pass --missing {shlex.quote(f'{column.name}=CODE')}",
+        f"If the value is a missing code, pass {missing_options(column.name, codes_among(counts, ('0', '1')), counts)}",
     )
     true, false = (BOOLEAN_CATEGORIES.index(name) for name in ("true", "false"))
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
@@ -511,14 +509,14 @@ def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]
     times = _floats(time, (), advice)
     time.reject_where(
         ~((times >= 0) & (times <= VALUE_MAX)),
-        f"the time must be between 0 and {VALUE_MAX:g}{_advice_on_codes(label.name)}",
+        f"the time must be between 0 and {VALUE_MAX:g}{advice_on_codes(label.name)}",
     )
     flags, not_boolean = typed("boolean", event.cells)
     numbers = _to_numpy(pc.if_else(not_boolean, typed("number", event.cells)[0], flags.cast(pa.float64())), np.nan)
-    event.reject_where(
-        (numbers != 0) & (numbers != 1),
-        f"the event must be 1 (observed) or 0 (censored){_advice_on_codes(label.event)}",
-    )
+    is_other = (numbers != 0) & (numbers != 1)
+    counts = _count_texts(event.cells.filter(pa.array(is_other)))
+    advice = advice_on_codes(label.event, codes_among(counts, ("0", "1")), counts)
+    event.reject_where(is_other, f"the event must be 1 (observed) or 0 (censored){advice}")
     return signed_times(times, numbers == 1)
 
 
@@ -538,16 +536,17 @@ def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floa
         case Categorical():
             undeclared, codes = _open_categories(recipe.label, column)
             if (is_unknown := (codes < 0) | (codes >= len(recipe.classes))).any():
-                advice = _advice_on_classes(recipe.label_name, recipe.classes, undeclared.counts(codes))
-                advice = _advice_on_codes(column.name) + advice
+                used = [recipe.classes[code] for code in np.unique(codes[~is_unknown])]
+                advice = advice_on_classes(column.name, recipe.classes, undeclared.counts(codes), used)
                 column.reject_where(is_unknown, f"the label must be one of {_format_names(recipe.classes)}{advice}")
             values = codes.astype(np.float64)
         case str():
             values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")
             is_other = (values != 0) & (values != 1)
             counts = Counter(f"{value:.0f}" for value in values[is_other & (values == np.floor(values))])
-            advice = _advice_on_classes(recipe.label, ("0", "1"), counts) if counts else ""
-            column.reject_where(is_other, f"the label must be 0 or 1{_advice_on_codes(column.name)}{advice}")
+            used = [name for name in ("0", "1") if int(name) in values]
+            advice = advice_on_classes(column.name, ("0", "1"), counts, used)
+            column.reject_where(is_other, f"the label must be 0 or 1{advice}")
         case None:
             raise AssertionError("a recipe with columns has a label")
         case other:
@@ -555,26 +554,9 @@ def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floa
     return values
 
 
-def _advice_on_codes(column: str) -> str:
-    return ". If the value is a missing code, exclude its rows with --missing " + shlex.quote(f"{column}=CODE")
-
-
-def _advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:
-    """Say what to add to the job file, given the row counts of the classes that it lacks."""
-    common = sorted(name for name, rows in unlisted.items() if rows >= SHOWN_ROWS_MIN and name.isprintable())
-    if not common or len(common) > _SHOWN_CLASSES_MAX:
-        return ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
-    if not typed("boolean", pa.array([*classes, *common], pa.string()))[0].null_count:
-        # As further classes, they would tell the members apart.
-        return ". Recode it with lepton data convert, or in the query of a snapshot"
-    name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
-    line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
-    rare = f". Remove the rows of other labels, which have fewer than {SHOWN_ROWS_MIN} rows each"
-    return (
-        f". Map other spellings with lepton data convert, or ask the proposer to add {added[1:-1]} to the job"
-        + (line if len(classes) <= _SHOWN_CLASSES_MAX else "'s label `categories`")
-        + (rare if len(common) < len(unlisted) else "")
-    )
+def _count_texts(cells: pa.Array) -> Counter[str]:
+    """The number of rows with each value. 7.0 counts as 7."""
+    return Counter(pc.replace_substring_regex(as_text(cells).drop_null(), r"\.0+$", "").to_pylist())
 
 
 def _to_numpy(cells: pa.Array, fill: float) -> Floats:

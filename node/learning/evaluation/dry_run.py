@@ -17,6 +17,7 @@ from pydantic import TypeAdapter
 
 from node.base.types import OrgId
 from node.learning.data.additions import max_growth
+from node.learning.data.code_scan import naming_all_codes
 from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.holdout import group_hashes, local_test_mask, tuning_mask
@@ -128,7 +129,8 @@ def try_job(
     # Match the worker's thread count, so that the timing is representative.
     torch.set_num_threads(1)
     recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
-    rows = read_rows(recipe, data, labelled=True, read_as=read_as)
+    with naming_all_codes(recipe, data, read_as):
+        rows = read_rows(recipe, data, labelled=True, read_as=read_as)
     rows = with_persons(recipe, rows, data)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows, finds_codes=True)
     check_private_program(recipe, rows)
@@ -195,7 +197,8 @@ def _try_trees(
 ) -> Trial:
     """Early stopping gets validation rows of its own, so that the test rows select nothing."""
     recipe = JobSpec.parse(recipe_json).recipe
-    rows = read_rows(recipe, data, labelled=True, read_as=read_as)
+    with naming_all_codes(recipe, data, read_as):
+        rows = read_rows(recipe, data, labelled=True, read_as=read_as)
     summary, (blob,) = summarize(recipe_json, data, loaded=rows, finds_codes=True)
     train, test = _split(recipe, rows, data)
     is_training, validation_rows = np.isin(np.arange(rows.count), train), None

@@ -35,6 +35,11 @@ def describe_unit(unit: str | None) -> str:
     return f"group (as the program's {GROUP_IDS} defines it)" if unit == GROUP_IDS else f"person ({unit})"
 
 
+def count_heading(unit: str | None, *, is_private: bool, holds_out: bool) -> str:
+    """What a member's published count is. A private job's includes what is held out, to keep the split secret."""
+    return f"{counted_noun(unit)} incl. held-out" if is_private and holds_out else f"training {counted_noun(unit)}"
+
+
 def counted_noun(unit: str | None) -> str:
     """The plural for what a job's published count counts."""
     return "rows" if unit is None else "groups" if unit == GROUP_IDS else "persons"

@@ -459,7 +459,8 @@ class _Process:
             if isinstance(reply, messages.LoadReply):
                 self._loaded = (parts[0], data)
         if isinstance(reply, messages.ErrorReply):
-            raise (DeviceError if reply.is_device_error else LearnerError)(reply.reason)
+            reason = f"{reply.reason} {reply.codes}" if reply.codes and "finds_codes" in request else reply.reason
+            raise (DeviceError if reply.is_device_error else LearnerError)(reason)
         return reply, body
 
     async def _request_with_fallback(

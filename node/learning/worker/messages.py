@@ -75,8 +75,10 @@ class ErrorReply(StrictModel):
     parts: tuple[()]
     reason: Annotated[str, AfterValidator(safe_message)]
     is_device_error: bool = False
+    codes: Annotated[str, AfterValidator(_escaped)] = ""
+    """The suspected missing codes of a table that an approval rejects. Not shortened: it has options to copy."""
 
-    added = ("is_device_error",)
+    added = ("is_device_error", "codes")
 
 
 class StatisticsReply(StrictModel):

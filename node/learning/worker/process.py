@@ -4,6 +4,7 @@ A `LearnerError` becomes an error reply. Any other exception ends the process wi
 reports it and starts a new worker on the next request.
 """
 
+import contextlib
 import json
 import math
 import os
@@ -18,6 +19,7 @@ from typing import Any, Final
 
 import torch
 
+from node.learning.data.code_scan import ErrorWithCodes, naming_all_codes
 from node.learning.data.datasets import PARTITION_VARIABLE, Indices
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
@@ -98,12 +100,15 @@ class Worker:
         try:
             match header["do"]:
                 case "statistics" if _is_trees(parts[0]):
-                    summary, body = _summarize(header, parts[0], self._validate(header, JobSpec.parse(parts[0]).recipe))
+                    with _naming_codes(header, recipe := JobSpec.parse(parts[0]).recipe):
+                        validated = self._validate(header, recipe)
+                    summary, body = _summarize(header, parts[0], validated)
                     self._reply({**summary, "device": "cpu"}, body)
                 case "statistics":
                     preferred_device()  # fail before the data is loaded
                     recipe = JobSpec.parse(parts[0]).recipe
-                    loaded = self._load(header, recipe)
+                    with _naming_codes(header, recipe):
+                        loaded = self._load(header, recipe)
                     check_private_program(recipe, loaded)
                     summary, body = _summarize(header, parts[0], loaded)
                     notes = [*summary["notes"], *self._ranks.describe(recipe)]
@@ -156,6 +161,8 @@ class Worker:
                     self._reply({"kind": "done"}, [write_state_dict(parts[1])])
                 case other:
                     raise FrameError(f"unknown request {other}")
+        except ErrorWithCodes as error:
+            self._reply({"kind": "error", "reason": error.reason, "codes": error.codes}, [])
         except LearnerError as error:
             # The daemon answers an attempt to open a data folder as a file by retrying with a ZIP file.
             cause = error.__cause__
@@ -307,6 +314,13 @@ class Worker:
         if (examples := self._loaded[1].examples) is not None and examples.is_stream:
             self._ranks.train_alone(recipe)
         return self._loaded[1]
+
+
+def _naming_codes(header: dict[str, Any], recipe: Recipe) -> contextlib.AbstractContextManager[None]:
+    """Only an approval's errors may quote rare values: they go to the owner, not to the log."""
+    if "finds_codes" not in header:
+        return contextlib.nullcontext()
+    return naming_all_codes(recipe, Path(header["data"]), _read_as(header))
 
 
 def _summarize(header: dict[str, Any], recipe: bytes, rows: Rows | StreamedRows) -> tuple[dict[str, Any], list[bytes]]:

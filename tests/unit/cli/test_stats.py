@@ -147,3 +147,9 @@ def test_a_local_query_warns_about_a_code_in_its_own_columns(folder):
     assert "where the value is a number" in str(
         run("stats", "count", "--data", "rows.csv", "--real", "age=x").exception
     )
+
+
+def test_a_local_query_matches_column_names_as_an_approval_does():
+    histogram = stats("histogram", "AGE", "--missing", "AGE=50")
+
+    assert histogram["rows"] == sum(row[0] != 50 for row in ROWS) < len(ROWS)

@@ -21,6 +21,7 @@ HOURS = np.repeat(
     [20, 30, 35, 38, 40, 45, 50, 55, 60, 65, 70, 72, 80], [50, 60, 40, 9, 600, 90, 90, 20, 40, 8, 9, 2, 4]
 )
 GAINS = np.concatenate([np.zeros(5000), RNG.integers(400, 28_000, 400)])
+CIGARETTES = np.repeat([0, 1, 2, 3, 5, 9, 10, 15, 20, 30, 40, 60], [464, 21, 5, 20, 25, 30, 30, 45, 170, 50, 20, 3])
 
 
 def column(values, extra):
@@ -52,6 +53,10 @@ def column(values, extra):
         ("gain", GAINS, {9_999_999: 20}),
         ("visits", VISITS, {-1: 30, 99: 10}),
         ("score", SCORES, {-999.9: 2, 999.9: 3}),
+        ("cigarettes", CIGARETTES, {-1: 5}),
+        ("cigarettes", CIGARETTES, {-1: 1, 999: 4}),
+        ("cigarettes", CIGARETTES, {-2: 2, -1: 3}),
+        ("days", np.repeat(np.arange(30), 300 // np.arange(5, 35)), {-1: 4}),
         ("score", SCORES, {-9: 10}),
         ("born", 2020 - AGES, {99: 5, 9999: 5}),
         ("cholesterol_mg_dl", CHOLESTEROL, {0: 36}),
@@ -88,6 +93,9 @@ def test_codes_are_found_with_their_row_counts(name, values, codes):
         ("sign", 2 * FLAGS - 1, {}),
         ("trend", FLAGS, {-1: 40}),
         ("celsius", RNG.normal(12, 5, 1000).round(), {}),
+        ("trend", FLAGS, {-1: 3}),
+        ("celsius", np.repeat(np.arange(14), [12, 20, 35, 50, 70, 80, 80, 70, 50, 35, 20, 12, 5, 2]), {-1: 5}),
+        ("change", CIGARETTES, {-5: 2, -3: 4, -2: 3, -1: 9}),
         ("wage", CHOLESTEROL, {0: 36}),
         ("v12", CHOLESTEROL, {0: 300}),
         ("v12", np.log(CHOLESTEROL), {0: 36}),

@@ -158,7 +158,7 @@ def test_study_draft_notes_a_code_that_is_too_rare_to_publish(tmp_path):
 @pytest.mark.parametrize(
     ("kind", "cell", "advice"),
     [
-        ({"kind": "boolean"}, 9, "--missing x=CODE"),
+        ({"kind": "boolean"}, 9, "--missing x=9"),
         ({"kind": "date", "parts": ["month"]}, 45292, "--read-as excel-date=x"),
         ({"kind": "numeric"}, "2024-01-01", "it is a date"),
     ],

@@ -188,3 +188,25 @@ def test_extreme_scales_can_be_drafted(scale):
 
     for draft in (draft_plan(source), local_plan(source)):
         assert read_rows(source, draft.plan).frame.present("time").all()
+
+
+def test_a_level_that_may_mean_missing_is_pointed_out():
+    draft = draft_plan(table({"school": ["primary", "degree", "unknown"] * 10}))
+
+    assert "unknown" in draft.plan.columns["school"].levels
+    assert "'unknown' may mean missing" in draft.comments["school"]
+    assert any("'unknown' may mean missing" in note for note in draft.notes)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_time"), [("timedth", True), ("SURVTIME", True), ("times", False), ("overtime", False)]
+)
+def test_a_time_is_recognized_in_a_name_without_separators(name, is_time):
+    assert bool(drafted(name, AGES).time_grid) == is_time
+
+
+def test_a_survival_query_gets_its_complete_cases_among_many_incomplete_columns():
+    columns = {name: [None, *AGES] for name in ("a", "b", "c", "d", "timedth")} | {"death": [0, 1] * 30 + [None]}
+    plan = draft_plan(table(columns)).plan
+
+    assert plan.cohort(choose_cohort(plan, ["timedth", "death"], columns)).complete == ("timedth", "death")

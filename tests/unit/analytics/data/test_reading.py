@@ -158,3 +158,10 @@ def test_remedy_has_no_control_characters():
         read_rows(table({"x": ["a", "\x1b[2Jb"]}), plan_of({"x": levels("a")}))
 
     assert "\x1b" not in str(raised.value)
+
+
+def test_an_error_about_levels_also_names_the_suspected_numeric_codes():
+    source = table({"x": [0, 1, 7] * 20, "age": [*range(20, 77), 999, 999, 999]})
+
+    with pytest.raises(AnalyticsError, match=r"(?s)--missing x=7.*--missing age=999"):
+        read_rows(source, plan_of({"x": levels("0", "1"), "age": NUMERIC}))

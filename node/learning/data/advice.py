@@ -1,0 +1,94 @@
+"""Words the remedy for cells that a label or a boolean column does not allow. Errors may end up in logs."""
+
+import json
+import shlex
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import pyarrow as pa
+
+from node.tables import is_customary_code, typed
+from node.tables.read_as import parse_number
+from node.tables.value_labels import is_nonresponse, why_coded_differently
+
+SHOWN_ROWS_MIN: Final = 5
+"""Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
+_SHOWN_CLASSES_MAX: Final = 20
+
+
+def codes_among(invalid: Collection[str], valid: Collection[str]) -> list[str]:
+    """Return the invalid values that look like missing codes. Neither 7 after 6, nor -1 beside only 1, does."""
+    numbers = {text: number for text in (*valid, *invalid) if (number := parse_number(text)) is not None}
+    real = {number for text, number in numbers.items() if text in valid or not is_customary_code(number)}
+    if set(numbers.values()) == {-1, 1}:
+        real.add(-1)
+    for number in sorted(numbers.values()):
+        if number > 0 and number - 1 in real:
+            real.add(number)
+    return sorted(text for text in invalid if (numbers[text] not in real if text in numbers else is_nonresponse(text)))
+
+
+def missing_options(column: str, codes: Sequence[str] = (), rows: Mapping[str, int] | None = None) -> str:
+    """Return `--missing` for each code, with a placeholder unless all have enough `rows` to be quoted."""
+    shown = _quotable(codes, rows or {})
+    values = shown if shown and len(shown) == len(codes) else [*shown, "CODE"]
+    return " ".join(f"--missing {shlex.quote(f'{column}={value}')}" for value in values)
+
+
+def advice_on_codes(column: str, codes: Sequence[str] = (), rows: Mapping[str, int] | None = None) -> str:
+    """Say how to exclude the rows whose label is a missing code."""
+    return f". If the value is a missing code, exclude its rows with {missing_options(column, codes, rows)}"
+
+
+def advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str, int], used: Collection[str]) -> str:
+    """Say what to do, given the row counts of the values that the job lacks, and the `classes` that are `used`."""
+    codes = codes_among(unlisted, used)
+    others = {name: rows for name, rows in unlisted.items() if name not in codes}
+    if recoding := _advice_on_recoding(label, classes, others, used, _quotable(codes, unlisted)):
+        exclusion = f". Also exclude the rows with a missing code: {missing_options(label, codes, unlisted)}"
+        return recoding + (exclusion if codes else "")
+    advice = advice_on_codes(label, codes, unlisted)
+    if others:
+        return advice + _advice_on_additions(label, classes, others)
+    return advice + (". If it is a class, the job must list it" if len(classes) > 2 else "")
+
+
+def _quotable(codes: Sequence[str], rows: Mapping[str, int]) -> list[str]:
+    return [code for code in codes if rows[code] >= SHOWN_ROWS_MIN and code.isprintable()][:_SHOWN_CLASSES_MAX]
+
+
+def _advice_on_recoding(
+    label: str, classes: Sequence[str], others: Mapping[str, int], used: Collection[str], codes: Sequence[str]
+) -> str:
+    """Empty unless the values are other names for the classes. As further classes, they would tell members apart."""
+    truths = typed("boolean", pa.array([*classes, *others], pa.string()))[0].to_pylist()
+    is_signed = len(classes) == 2 and {*others, *used} == {"-1", "1"}
+    is_coded = not used and why_coded_differently(label, classes, others, is_labelled=False)
+    if not others or not (None not in truths or is_signed or is_coded):
+        return ""
+    advice = ". Your column probably has other names for these classes. Recode it with lepton data convert"
+    if others.keys() <= {"0", "1"} and set(by_truth := dict(zip(truths, classes, strict=False))) == {False, True}:
+        name, no, yes = (json.dumps(text, ensure_ascii=False) for text in (label, by_truth[False], by_truth[True]))
+        missing = f", missing = {json.dumps(codes, ensure_ascii=False)}" if codes else ""
+        return (
+            f'{advice}, whose --with file needs column.{name} = {{ map = {{ "0" = {no}, "1" = {yes} }}{missing} }}, or '
+            'in the query of a snapshot. Or ask the proposer to replace the classes with "0" and "1", which also match '
+            "the codes of an SPSS or Stata file"
+        )
+    return f"{advice}, or in the query of a snapshot"
+
+
+def _advice_on_additions(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:
+    common = sorted(name for name, rows in unlisted.items() if rows >= SHOWN_ROWS_MIN and name.isprintable())
+    if not common or len(common) > _SHOWN_CLASSES_MAX:
+        return ". Correct or remove such rows, or ask the proposer to add their labels to the label's `categories`"
+    if not typed("boolean", pa.array([*classes, *common], pa.string()))[0].null_count:
+        return ". Recode it with lepton data convert, or in the query of a snapshot"
+    name, added, listed = (json.dumps(value, ensure_ascii=False) for value in (label, common, [*classes, *common]))
+    line = f': label = {{ kind = "categorical", name = {name}, categories = {listed} }}'
+    rare = f". Remove the rows of other labels, which have fewer than {SHOWN_ROWS_MIN} rows each"
+    return (
+        f". Map other spellings with lepton data convert, or ask the proposer to add {added[1:-1]} to the job"
+        + (line if len(classes) <= _SHOWN_CLASSES_MAX else "'s label `categories`")
+        + (rare if len(common) < len(unlisted) else "")
+    )
