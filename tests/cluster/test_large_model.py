@@ -1,6 +1,6 @@
 """A secure job on three real daemons, in which one member's link is cut in mid-transfer.
 
-Add `-s` to see the time, traffic, memory and disk that it took. The largest model needs most of a 24 GB machine.
+Add `-s` to see the time, traffic, memory and disk that it took. The largest model needs 18 GiB of memory.
 """
 
 import asyncio
