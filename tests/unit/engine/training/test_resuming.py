@@ -41,7 +41,9 @@ class Cut:
             return chunk
 
         world.on_served, world.tamper = on_served, on_arrival
-        world.members[VICTIM].chunk_s = 0.01
+        # The others lack the victim's data too, so they drop it, and the round regroups.
+        for org, member in world.members.items():
+            member.chunk_s = 0.01 if org == VICTIM else 0.1
 
     async def sit_out(self):
         await asyncio.wait_for(self.has_begun.wait(), 60)
@@ -109,7 +111,8 @@ async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path):
 async def test_members_that_are_still_downloading_the_start_file_are_not_late(tmp_path):
     async with StartWorld(tmp_path, 4, progress_deadline_ms=5_000) as world:
         start = START[:PIECE_BYTES] * 2 + b"rest"
-        world.members[VICTIM].chunk_s = 4
+        # The other two are no quorum, so they must wait.
+        world.members["m1"].chunk_s = world.members["m2"].chunk_s = 4
         world.stage("m0", start)
         world.propose("m0", start, minimum=4)
         world.approve()
