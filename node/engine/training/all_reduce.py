@@ -112,13 +112,7 @@ class AllReduce:
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
         await return_freed_memory(step.job.length)
         algorithm = self._services.algorithm(step.job)
-        clock = self._services.clock
-
-        def note_progress(_line: str) -> None:
-            # Otherwise the next round would stop waiting after one deadline, and download the model.
-            step.running.progress_ms = clock.now().mono_ms
-
-        async with Heartbeat("computing the model", Watch(waiting=note_progress), clock):
+        async with self._services.making_model("computing the model", step):
             model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
         self._models.latest[step.job.id] = model
         ending = model.state.ending

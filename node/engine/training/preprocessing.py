@@ -6,7 +6,6 @@ import hashlib
 from node.base.types import Digest, OrgId
 from node.core.averaging import PrepareOutcome
 from node.engine.training.files import Derived
-from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.report import Report
@@ -43,7 +42,7 @@ class Preprocessor:
         if len(blobs) < len(candidates):
             raise LearnerError("this member's statistics are missing from its disk")
         start = await self._starts.wait_for(job, step.watch)
-        async with Heartbeat("preparing", step.watch, self._services.clock):
+        async with self._services.making_model("preparing", step):
             initial = await self._services.algorithm(job).initial(blobs, start)
             self._report.of(job).on_notes(initial.notes)
             model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)

@@ -19,7 +19,6 @@ from node.engine.exchange import File, Watch
 from node.engine.training.access import has_approved
 from node.engine.training.algorithms.fedavg import model_bytes_max
 from node.engine.training.files import file_digest
-from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.isolation import JobTasks
 from node.engine.training.step import Services, model_download
 from node.learning.spec.job import JobSpec
@@ -66,7 +65,7 @@ class StartFiles:
         self._downloads: dict[Digest, File] = {}
         """Incomplete downloads, which the next attempt resumes."""
         self._watches: dict[Digest, Watch] = {}
-        """The round 0 that is waiting for each file. It must report the progress of a download that began earlier."""
+        """The round 0 that is waiting for each file. It also follows a download that began before it."""
 
     def path(self, job: Digest) -> Path:
         """The path of a job's start file."""
@@ -135,20 +134,17 @@ class StartFiles:
         start = JobSpec.lenient(job.terms.recipe).start
         assert start is not None
         digest = Digest(bytes.fromhex(start.sha256))
-        watch, clock = self._watch_of(job.id), self._services.clock
         async with self._locks[job.id]:
-            async with Heartbeat("loading the initial model", watch, clock):
-                if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
-                    return file
-                file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
+            if (file := await asyncio.to_thread(_read, [self.path(job.id)], digest)) is not None:
+                return file
+            file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
             if file is None and has_approved(job, self._services.org):
                 if job.id not in self._downloads:
                     self._downloads[job.id] = model_download(job, 0, digest, model_bytes_max(start.values))
-                file = await self._fetch(job, self._downloads[job.id], watch)
+                file = await self._fetch(job, self._downloads[job.id], self._watch_of(job.id))
             if file is not None:
                 self._downloads.pop(job.id, None)
-                async with Heartbeat("storing the initial model", watch, clock):
-                    await asyncio.to_thread(self._store, job, digest, file)
+                await asyncio.to_thread(self._store, job, digest, file)
                 self._on_stored()
             return file
 

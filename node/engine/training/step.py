@@ -71,6 +71,15 @@ class Services:
         quiet_ms = QUIET_DEADLINES * step.job.terms.progress_deadline_ms
         return Heartbeat(line, step.watch, self.clock, partial(self.learner.worked_s, step.job.id), quiet_ms, must_wait)
 
+    def making_model(self, line: str, step: Step) -> Heartbeat:
+        """Keeps the next round waiting for this step's model, which it would otherwise download after one deadline."""
+
+        def waiting(detail: str) -> None:
+            step.running.progress_ms = self.clock.now().mono_ms
+            step.watch.waiting(detail)
+
+        return Heartbeat(line, Watch(waiting=waiting), self.clock)
+
     def others(self, orgs: Sequence[OrgId]) -> list[OrgId]:
         """The other members, starting after this one, so that not all members ask the same one first."""
         return [other for other in orgs if other > self.org] + [other for other in orgs if other < self.org]

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from functools import partial
 
 import pytest
 
@@ -108,16 +109,30 @@ async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path):
         assert cut.received[first] == 1
 
 
-async def test_members_that_are_still_downloading_the_start_file_are_not_late(tmp_path):
-    async with StartWorld(tmp_path, 4, progress_deadline_ms=5_000) as world:
-        start = START[:PIECE_BYTES] * 2 + b"rest"
-        # The other two are no quorum, so they must wait.
-        world.members["m1"].chunk_s = world.members["m2"].chunk_s = 4
+async def prepare_after(delay_s, prepare, *arguments):
+    await asyncio.sleep(delay_s)
+    return await prepare(*arguments)
+
+
+@pytest.mark.parametrize("slow", ["download", "preparation"])
+async def test_a_member_that_is_slow_in_round_0_does_not_download_its_model_too(tmp_path, slow):
+    async with StartWorld(tmp_path, 4, progress_deadline_ms=5_000, rounds=1) as world:
+        start, member, fetched = START[:PIECE_BYTES] * 2 + b"rest", world.members[VICTIM], set()
+        world.on_served = lambda server, peer, request, chunk: (
+            isinstance(request, ModelRequest) and fetched.add(request.model)
+        )
+        if slow == "download":
+            member.chunk_s = 4
+        else:
+            member.learner.prepare = partial(prepare_after, 20, member.learner.prepare)
+        slowest = world.members["m2"].learner
+        # The others close round 0 only once the member has all statistics, and is preparing.
+        slowest.prepare = partial(prepare_after, 6, slowest.prepare)
         world.stage("m0", start)
-        world.propose("m0", start, minimum=4)
+        world.propose("m0", start)
         world.approve()
 
-        await world.until(lambda job: job.state is not JobState.PREPARING)
+        await world.until(lambda job: job.state is JobState.DONE, 120)
 
-        assert world.record(0).lates == ()
-        assert world.record(0).candidates == tuple(world.orgs)
+        assert world.record(1).candidates == tuple(world.orgs)
+        assert world.record(0).model not in fetched
