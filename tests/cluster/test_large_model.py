@@ -108,7 +108,8 @@ async def test_a_transfer_resumes_after_a_cut(tmp_path, tools, width, cut_s, cut
         assert all(site.training_round(THIRD, job, at).candidates == ORGS for at in range(1, ROUNDS + 1))
         allowance = 0.005 * model_bytes * ROUNDS + IN_FLIGHT_BYTES
         assert 0 < wires.received[VICTIM] - (1 + ROUNDS * ROUND_TRAFFIC) * model_bytes < allowance
-        assert 0 < wires.sent[VICTIM] - ROUNDS * ROUND_TRAFFIC * model_bytes < allowance
+        # During the cut, the others may get the victim's sum from its backup reducer.
+        assert -2 / 3 * model_bytes < wires.sent[VICTIM] - ROUNDS * ROUND_TRAFFIC * model_bytes < allowance
         assert len({result["model"] for result in results}) == 1
         assert_equals_plain_pytorch(Path(results[ORGS.index(VICTIM)]["model_path"]), tmp_path / "program.py", width)
     finally:

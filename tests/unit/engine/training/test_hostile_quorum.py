@@ -10,6 +10,7 @@ from node.base.types import Digest
 from node.engine.exchange import Served
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import State
+from node.engine.training.heartbeat import STEP_MS_MAX
 from node.engine.training.requests import ModelRequest, StatisticsRequest
 from node.engine.training.starts import stage_start
 from node.learning.spec import columns
@@ -30,7 +31,7 @@ from node.learning.spec.recipe import (
 from node.learning.spec.statistics import combine, write_blob
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from node.ml.ports import LearnerError, PreparedModel, Statistics
-from tests.tools.training import FakeLearner, TrainingWorld
+from tests.tools.training import WAIT_S, FakeLearner, TrainingWorld
 from tests.tools.variants import long, sample
 
 pytestmark = pytest.mark.virtual_time
@@ -225,7 +226,8 @@ async def run_job(folder, kind, forged, *, derives=False, initial=0):
         )
         world.approve()
         await world.until(lambda job: job.training_round == 1)
-        await world.until(lambda job: job.phase.name != "COMMITTING")
+        # A member that is still preparing downloads the model only after this long.
+        await world.until(lambda job: job.phase.name != "COMMITTING", WAIT_S + STEP_MS_MAX / 1000)
         status = honest.engine.status()["failing_jobs"].get(world.id.hex(), "")
         await world.until_done()
         await asyncio.sleep(10)
