@@ -22,7 +22,7 @@ from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.training import TRAINING, JobTerms, Start, job
+from node.ledger.contracts.training import TRAINING, JobState, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
 from node.ml.ports import Statistics
 from node.operator import OperatorRefusal
@@ -36,7 +36,8 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
     unset = dict.fromkeys(("privacy_cost", "current", "study", "stops_after"))
-    return SimpleNamespace(id=JOB, terms=terms, approvals=(), left_out=(), active=True, exact=False, **unset)
+    proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": ()}
+    return SimpleNamespace(id=JOB, terms=terms, active=True, exact=False, **proposal, **unset)
 
 
 class Desk:
