@@ -64,6 +64,8 @@ class SuspectedCode:
     column: str
     value: int | float
     rows: int
+    label: str = ""
+    """The code's value label, if the cells have it in place of the code."""
 
 
 @dataclass(frozen=True, slots=True)

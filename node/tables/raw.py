@@ -67,6 +67,8 @@ class RawTable:
     """For each column whose cells are value labels, the label of each code. These cells are never reinterpreted."""
     nonresponses: Mapping[str, Mapping[float, str]] = field(default_factory=dict)
     """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
+    hidden_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """For each column, the value labels of the expected values that are read as codes, by code."""
     applied_codes: frozenset[tuple[str, str]] = frozenset()
     """(column, code) for each declared missing code that the format's reader has found and removed."""
 

@@ -25,6 +25,7 @@ from node.tables.notation import FormatDetector, Notation, to_standard_form, wit
 from node.tables.parquet import read_parquet
 from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.readstat.columns import miscoded_categories
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
@@ -63,6 +64,7 @@ def open_rows(
     *,
     columns: Sequence[str] = (),
     texts: Mapping[str, Collection[str]] | None = None,
+    missing: Mapping[str, Collection[str]] | None = None,
     numbers: Collection[str] | None = None,
     only: bool = False,
     read_as: ReadAs = AUTO_DETECT,
@@ -74,15 +76,18 @@ def open_rows(
     are ignored, whatever they contain.
 
     A column with value labels is read as labels or as codes, whichever match its values in `texts`, and as codes if it
-    is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`.
+    is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`. `missing` has
+    the values in `texts` that are not categories. A file in which one of them is the code of a category is rejected.
     """
     if numbers is None:
         numbers = () if texts is None else [name for name in columns if name not in texts]
-    texts = texts or {}
+    texts, missing = texts or {}, missing or {}
     table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
+    for name, shared in match_names(list(missing), selected).items():
+        _require_same_codes(source.name, name, table.hidden_labels.get(name, {}), texts[shared], missing[shared])
     hints = resolve_hints(source.name, table.names, read_as)
     scan = _scan(table, hints)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
@@ -169,6 +174,19 @@ def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> Non
         raise TableError(f"{name} has duplicate column names ({', '.join(map(repr, repeated))}): rename them")
     if len(columns) > COLUMNS_MAX or not (columns or is_part):
         raise TableError(f"{name} must have 1 to {COLUMNS_MAX} columns")
+
+
+def _require_same_codes(
+    file: str, column: str, hidden_labels: Mapping[str, str], expected: Collection[str], missing: Collection[str]
+) -> None:
+    """Reject a column in which a shared missing code would remove a declared category."""
+    if clashes := miscoded_categories(hidden_labels, expected, missing):
+        pairs = listed([f"{code} = {label!r}" for code, label in clashes.items()], "codes")
+        raise TableError(
+            f"{file}, column {column}: the `missing` list has a code that is a declared category in this file "
+            f'({pairs}). Ask the proposer to replace the code with its label in their file, such as "Refused". Or '
+            "write this file's labels to a CSV file with lepton data convert, and use that"
+        )
 
 
 def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> list[str]:

@@ -179,7 +179,8 @@ class LevelReader:
         if problem := self.coding_problem():
             return [problem]
         name, problems = self.name, []
-        codes = [text for text in self.undeclared if means_missing(text, self.column, is_labelled=bool(self.labels))]
+        # "unknown" in a CSV file may be a level too, and the advice covers both.
+        codes = [text for text in self.undeclared if means_missing(text, self.column, is_labelled=True)]
         common = [text for text, rows in self.undeclared.items() if rows >= k and text not in codes]
         rare = [text for text, rows in self.undeclared.items() if rows < k and text not in codes]
         if codes:
@@ -289,7 +290,8 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     if source.kind in STATISTICAL_KINDS:
         # Only the file's reader sees both the codes and their labels.
         read_as = with_missing_codes(source, read_as, choices)
-    rows = open_rows(source, columns=wanted, texts=texts, only=True, read_as=read_as)
+    missing = {name: plan.columns[name].missing for name in texts}
+    rows = open_rows(source, columns=wanted, texts=texts, missing=missing, only=True, read_as=read_as)
     require_readable(rows, source)
     readers: dict[str, Reader] = {}
     for name, column in plan.columns.items():

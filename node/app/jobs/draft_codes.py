@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from node.app.common.units import counted
 from node.app.jobs.draft_columns import Input
 from node.base.table_formats import STATISTICAL_KINDS
+from node.base.text import unsafe_character
 from node.tables import ReadAs, SuspectedCode, as_text, find_missing_codes, plain, typed
 from node.tables.declared_codes import without_codes
 from node.tables.drafting import CATEGORIES_MAX
@@ -36,7 +37,8 @@ def take_codes(
         codes = find_codes_among_words(name, counts, real=real)
         labels = {code: label for code, label in nonresponses.items() if label in counts and code not in real}
         codes += tuple(
-            SuspectedCode(name, int(code) if code % 1 == 0 else code, counts[labels[code]]) for code in labels
+            SuspectedCode(name, int(code) if code % 1 == 0 else code, counts[label], label)
+            for code, label in labels.items()
         )
     if not codes:
         return table, ()
@@ -48,9 +50,14 @@ def with_codes(column: Input, codes: Codes) -> Input:
     """The entry with the codes in its `missing` list."""
     if not codes:
         return column
-    remarks = (f"{code.value} probably means missing: it is in {counted(code.rows, 'row')}" for code in codes)
-    values = (str(code.value) if column.kind == "categorical" else code.value for code in codes)
-    return replace(column, missing=(*column.missing, *values), remarks=(*remarks, *column.remarks))
+    rows = {_category_name(code) if column.kind == "categorical" else code.value: code.rows for code in codes}
+    remarks = (f"{value} probably means missing: it is in {counted(count, 'row')}" for value, count in rows.items())
+    return replace(column, missing=(*column.missing, *rows), remarks=(*remarks, *column.remarks))
+
+
+def _category_name(code: SuspectedCode) -> str:
+    """Categories are matched by label, and the same code may be a real category in another member's file."""
+    return code.label if code.label and not unsafe_character(code.label) else str(code.value)
 
 
 def code_notes(codes: Sequence[SuspectedCode]) -> list[str]:

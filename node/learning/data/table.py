@@ -162,7 +162,9 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
 def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:
     """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
     required = [column.name for column in recipe.columns] + (label_columns(recipe) if labelled else [])
-    opened = _open(path, read_as, columns=required, texts=_listed_values(recipe), only=True)
+    opened = _open(
+        path, read_as, columns=required, texts=_listed_values(recipe), missing=_missing_values(recipe), only=True
+    )
     missing_columns = [name for name in required if name not in opened.names]
     if missing_columns:
         noun = "column" if len(missing_columns) == 1 else "columns"
@@ -174,15 +176,16 @@ def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequenc
 
 def _listed_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:
     """The values that the recipe lists for each categorical column."""
-    categorical = {
-        column.name: (*column.categories, *column.missing)
-        for column in recipe.columns
-        if isinstance(column, Categorical)
-    }
-    if recipe.classes:
-        assert isinstance(recipe.label, Categorical)
-        categorical[recipe.label_name] = (*recipe.classes, *recipe.label.missing)
-    return categorical
+    return {column.name: (*column.categories, *column.missing) for column in _categorical_columns(recipe)}
+
+
+def _missing_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:
+    """Those of the `_listed_values` that mean missing."""
+    return {column.name: column.missing for column in _categorical_columns(recipe)}
+
+
+def _categorical_columns(recipe: Recipe) -> list[Categorical]:
+    return [column for column in (*recipe.columns, recipe.label) if isinstance(column, Categorical)]
 
 
 def label_columns(recipe: Recipe) -> list[str]:
@@ -295,10 +298,11 @@ def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = 
 
     Columns with value labels have the labels or the codes, whichever `recipe` expects.
     """
-    texts, names = {}, []
+    texts, missing, names = {}, {}, []
     if recipe is not None and not recipe.uses_load_data:
-        texts, names = _listed_values(recipe), [*(column.name for column in recipe.columns), *label_columns(recipe)]
-    opened = _open(path, read_as, texts=texts, numbers=[name for name in names if name not in texts])
+        texts, missing = _listed_values(recipe), _missing_values(recipe)
+        names = [*(column.name for column in recipe.columns), *label_columns(recipe)]
+    opened = _open(path, read_as, texts=texts, missing=missing, numbers=[name for name in names if name not in texts])
     return joined(checked_batches(path, opened.batches))[0]
 
 

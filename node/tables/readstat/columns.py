@@ -39,6 +39,8 @@ class Column:
     """Some values without a label, if the variable has labels."""
     is_labelled: bool = False
     """Whether labels replace the codes. See `choose_labels`."""
+    hidden_labels: dict[str, str] = field(default_factory=dict)
+    """The labels of the codes that are read as codes because a job, study or schema lists them."""
 
     def cleaned(self, values: Any) -> Any:
         """The stored values without rounding artifacts, and without the declared codes that `converted` would hide."""
@@ -113,10 +115,13 @@ class Column:
             self.is_labelled = are_values and not self._are_own_truth_values(labels)
         else:
             self.is_labelled = is_categorical or self.variable.storage == "string"
-        if self.is_labelled and by_label:
+        spellings = {code: str(code).removesuffix(".0") for code in listed}
+        if self.is_labelled:
             # A listed code keeps its spelling, so that `missing = [99]` also applies where 99 has a label.
             taken = set(map(_key, labels.values()))
-            self.used_labels |= {code: str(code).removesuffix(".0") for code in listed if _key(code) not in taken}
+            spellings = {code: text for code, text in spellings.items() if by_label and _key(code) not in taken}
+            self.used_labels |= spellings
+        self.hidden_labels = {text: labels[code] for code, text in spellings.items()}
 
     def _are_missing_codes(self, unlabelled: Collection[float | str]) -> bool:
         """Whether all values without a label are missing codes beside the categories, as 9 is beside 1 and 2."""
@@ -144,6 +149,15 @@ class Column:
             return cells
         positions = pc.index_in(values, pa.array(list(self.used_labels), values.type))
         return pc.coalesce(pa.array(list(self.used_labels.values())).take(positions), cells.cast(pa.string()))
+
+
+def miscoded_categories(
+    hidden_labels: Mapping[str, str], listed: Collection[str], missing: Collection[str]
+) -> dict[str, str]:
+    """The `hidden_labels` that are categories although their codes are in `missing`. `listed` has both kinds."""
+    codes = set(map(_key, missing))
+    categories = set(map(_key, listed)) - codes
+    return {code: label for code, label in hidden_labels.items() if _key(code) in codes and _key(label) in categories}
 
 
 def _key(value: float | str) -> str:

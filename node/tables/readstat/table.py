@@ -63,6 +63,7 @@ def read_statistical_file(
         meanings={variable.name: variable.label for variable in file.variables if variable.label},
         value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
         nonresponses={column.variable.name: labels for column in columns if (labels := column.nonresponses)},
+        hidden_labels={column.variable.name: column.hidden_labels for column in columns},
         applied_codes=frozenset((column.variable.name, code) for column in columns for code in column.applied_codes),
     )
 

@@ -1,5 +1,7 @@
 """Jobs and studies with members whose files have codes, labels, or labels in another language."""
 
+import tomllib
+
 import polars as pl
 import pyreadstat
 import pytest
@@ -13,11 +15,11 @@ from node.analytics.spec.plan import parse_plan
 from node.app.jobs.draft import draft_from_rows
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.summary import summarize
-from node.learning.data.table import MISSING, read_rows
+from node.learning.data.table import MISSING, read_rows, read_table
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from node.ml.ports import LearnerError
-from node.tables import file_source
+from node.tables import TableError, file_source
 from node.tables.value_labels import is_nonresponse
 from tests.tools.coded_rows import LOGISTIC
 
@@ -97,6 +99,64 @@ def test_codes_that_a_job_or_study_lists_as_missing_apply_to_labelled_columns(tm
     assert site.frame.present("sex")[:3].tolist() == [True, False, False]
 
 
+RACES = ["Black", "Hispanic", "White"]
+RACE_CODES = {1: "White", 2: "Black", 3: "Hispanic"}
+
+
+@pytest.mark.parametrize("label", ["answer", "y"])
+@pytest.mark.parametrize(
+    ("proposer", "member"),
+    [
+        ({0: "White", 1: "Black", 2: "Hispanic", 3: "Refused", 4: "Refused"}, RACE_CODES),
+        ({0: "Not applicable", 1: "Yes", 2: "No"}, {0: "No", 1: "Yes"}),
+    ],
+)
+def test_drafted_job_keeps_a_category_whose_code_is_missing_in_the_proposers_file(tmp_path, proposer, member, label):
+    draft = draft_from_rows(table(tmp_path, "answer", proposer), label)
+    written = tomllib.loads(draft.text(source="rows.sav", out="job.toml", name="trial", purpose="research"))
+    recipe = JobSpec.parse(canonical_json(written["recipe"])).recipe
+    column = recipe.label if label == "answer" else recipe.columns[0]
+
+    def answers(labels):
+        rows = read_rows(recipe, table(tmp_path, "answer", labels), labelled=True)
+        return [column.categories[int(code)] for code in (rows.labels if label == "answer" else rows.codes["answer"])]
+
+    kept = [text for text in proposer.values() if label == "y" or text in member.values()]
+    assert answers(proposer) == kept * 20
+    assert answers(member) == list(member.values()) * 20
+    assert len(column.missing) == (label == "answer")
+
+
+@pytest.mark.parametrize(
+    ("labels", "missing"),
+    [(RACE_CODES, ["3"]), ({3: "HISPANIC"}, ["3.0"]), ({3: "Hispanic", 4: "Refused", 5: "Not asked"}, ["3", "4", "5"])],
+)
+def test_reading_stops_if_a_shared_missing_code_is_a_declared_category(tmp_path, labels, missing):
+    path = table(tmp_path, "race", labels)
+    column = {"kind": "categorical", "name": "Race", "categories": RACES, "missing": missing}
+    as_label = canonical_json({**LOGISTIC, "label": column, "columns": [{"kind": "numeric", "name": "y"}]})
+    reason = rf"column race: .* a declared category in this file \(3 = '{labels[3]}'\)"
+
+    for recipe in (JobSpec.parse(text).recipe for text in (as_label, job("Race", RACES, missing=missing))):
+        with pytest.raises(LearnerError, match=reason):
+            read_rows(recipe, path, labelled=True)
+        with pytest.raises(LearnerError, match=reason):
+            read_table(path, recipe=recipe)
+    with pytest.raises(TableError, match=reason):
+        read_site(file_source(path), plan("Race", RACES, missing=missing))
+
+
+def test_shared_missing_code_does_not_stop_reading_if_its_label_is_missing_too_or_the_column_is_omitted(tmp_path):
+    source = file_source(table(tmp_path, "race", RACE_CODES))
+
+    both = read_site(source, plan("race", ["Black", "White"], missing=["3", "Hispanic"]))
+    columns = {"race": {"kind": "categorical", "levels": RACES, "missing": ["3"]}, "y": {"kind": "numeric"}}
+    omitted = read_site(source, parse_plan({"columns": columns, "cohorts": {"all": {}}}), parse_choices(omit=["race"]))
+
+    assert both.frame.present("race").sum() == 40
+    assert omitted.frame.present("y").sum() == 60
+
+
 @pytest.mark.parametrize("values", [{1: "male", 2: "female", 9: "Refused"}, [*SEXES, "9"]])
 def test_study_applies_a_sites_code_and_notes_one_that_matches_nothing(tmp_path, values):
     source = file_source(table(tmp_path, "sex", values))
@@ -139,11 +199,12 @@ def test_drafts_keep_the_labels_and_declare_a_missing_code_beside_them(tmp_path,
     column, target = draft_plan(file_source(path)).plan.column("pressure"), draft_from_rows(path, "pressure").label
 
     assert (column.levels, column.missing) == (("high", "normal"), (label or "9",))
-    assert (target.categories, target.missing) == (("high", "normal"), ("9",))
+    assert (target.categories, target.missing) == (("high", "normal"), (label or "9",))
 
 
-def test_study_suggests_declaring_an_undeclared_nonresponse(tmp_path):
-    source = file_source(table(tmp_path, "sex", {1: "male", 2: "female", 9: "Refused"}))
+@pytest.mark.parametrize("values", [{1: "male", 2: "female", 9: "Refused"}, [*SEXES, "Refused"]])
+def test_study_suggests_declaring_an_undeclared_nonresponse(tmp_path, values):
+    source = file_source(table(tmp_path, "sex", values))
 
     with pytest.raises(AnalyticsError, match="pass --missing sex=Refused"):
         read_site(source, plan("sex", SEXES))
