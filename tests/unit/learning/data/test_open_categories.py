@@ -229,11 +229,11 @@ def test_closed_columns_are_encoded_as_in_earlier_releases(table):
     ],
 )
 def test_a_missing_class_gives_the_line_for_the_job_file_but_no_rare_value(table, label, values, listed):
-    path = table({"York": 11}, [*values * 5, "77"])
+    path = table({"York": 11}, [*values * 5, "4163"])
 
     with pytest.raises(LearnerError) as caught:
         read_rows(recipe_of(label=label), path, labelled=True)
 
     assert f'label = {{ kind = "categorical", name = "ill", categories = [{listed}] }}' in str(caught.value)
     assert "Remove the rows of other labels" in str(caught.value)
-    assert "77" not in str(caught.value)
+    assert "4163" not in str(caught.value)
