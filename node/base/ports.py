@@ -315,7 +315,7 @@ class Members(Protocol):
 class Sealer(Protocol):
     """Encrypts files on this member's own disk."""
 
-    def seal(self, name: str, content: bytes) -> bytes:
+    def seal(self, name: str, content: bytes | memoryview) -> bytes:
         """Encrypt `content`. It can only be decrypted with the same `name`."""
         ...
 

@@ -8,7 +8,7 @@ import numpy as np
 from node.core.averaging.fedavg import Buffers, Quantizer, apply_sums
 from node.core.averaging.fedavg.buffers import NO_BUFFERS
 from node.core.averaging.fedavg.vectors import Float32s
-from node.core.averaging.sum import CommittedUpdate, Layout, Result, Total, pack_update, reduce_range
+from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Result, Total, reduce_range
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack8, unpack24
 from node.ledger.contracts.training import LeafHash
 
@@ -17,7 +17,7 @@ SEED = bytes(range(32))
 
 def encode_update(layout, base, new, exponent, seed, *, masker=None, **options):
     """Quantize a model's change and commit to it. `options` are those of `Quantizer`."""
-    return pack_update(layout, Quantizer(layout, base, new, exponent, **options), seed, masker)
+    return Packer(layout, Quantizer(layout, base, new, exponent, **options), seed, masker).finish()
 
 
 def packed24(values: Int32s) -> bytes:

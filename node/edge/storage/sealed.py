@@ -32,7 +32,7 @@ class FileSealer:
         """Encrypt with this key from now on."""
         self._ciphers.insert(0, _cipher(data_key))
 
-    def seal(self, name: str, content: bytes) -> bytes:
+    def seal(self, name: str, content: bytes | memoryview) -> bytes:
         """Encrypt the content of the file `name`. The result is 29 bytes longer, and different each time."""
         nonce = secrets.token_bytes(_NONCE_BYTES)
         return _VERSION + nonce + self._ciphers[0].encrypt(nonce, content, _VERSION + name.encode())

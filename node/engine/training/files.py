@@ -18,6 +18,7 @@ from node.base.documents import read_object
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics
+from node.core.averaging.sum import Packer
 from node.core.averaging.sum.integers import Buffer
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import (
@@ -29,7 +30,7 @@ from node.edge.storage.files import (
     write_parts_atomically,
 )
 from node.engine.training.records import read_record, record
-from node.engine.training.updates import OwnUpdate, open_update, seal_update
+from node.engine.training.updates import OwnUpdate, open_update, write_update
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts.training import LeafHash
 from node.ml.metrics import Evaluation
@@ -42,8 +43,9 @@ _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
 _LOSSES_FILE = "losses.csv"
-_SLICE_BYTES = 4 << 20
-"""A model is hashed and written in slices, so that the disk works meanwhile."""
+_SLICE_BYTES = 256 << 10
+"""A model is hashed and written in slices, so that the disk works meanwhile. A slice stays in the CPU cache between the
+two, and Linux took up to four times as much CPU time for larger writes."""
 
 DISK_ATTEMPTS = 3
 """A disk error is reported to the operator after this many attempts."""
@@ -87,10 +89,9 @@ class TrainingFiles:
         content = self.read_sealed(input_name(job, 0))
         return None if content is None else decode(SaltedStatistics, content)
 
-    def write_update(self, job: Digest, training_round: int, update: OwnUpdate) -> None:
-        """Store an update before this member commits to it. Raises `OSError`."""
-        name = input_name(job, training_round)
-        write_parts_atomically(self._inputs / name, seal_update(self._sealer, name, update), mode=PRIVATE_MODE)
+    def write_update(self, job: Digest, training_round: int, base: Digest, exponent: int, packer: Packer) -> OwnUpdate:
+        """Encode and store an update before this member commits to it. Raises `RuleError` and `OSError`."""
+        return write_update(self._sealer, self._inputs / input_name(job, training_round), base, exponent, packer)
 
     def update(self, job: Digest, training_round: int, leaf: int, leaf_hash: LeafHash) -> OwnUpdate | None:
         """This member's update, if the file exists and can be read. `leaf` is the number of slots per leaf."""
@@ -291,7 +292,7 @@ class TrainingFiles:
 
     def write_chunks(self, name: str, chunks: Iterable[Buffer]) -> None:
         """Encrypt and store chunks in one private file, which is synced once. Raises `OSError`."""
-        sealed = (self._sealer.seal(f"{name} (chunk {at})", bytes(chunk)) for at, chunk in enumerate(chunks))
+        sealed = (self._sealer.seal(f"{name} (chunk {at})", chunk) for at, chunk in enumerate(chunks))
         write_parts_atomically(self._inputs / name, (part for one in sealed for part in record(one)), mode=PRIVATE_MODE)
 
     def read_chunks(self, name: str, count: int) -> list[bytes] | None:

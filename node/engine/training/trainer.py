@@ -4,7 +4,7 @@ import asyncio
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
-from node.core.averaging.sum import Contribution, Layout, pack_update
+from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
@@ -111,9 +111,10 @@ class Trainer:
         """Mask, encode and store the update. Blocking."""
         record = step.record
         masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None
-        own = OwnUpdate(record.base, record.exponent, pack_update(layout, contribution, seed, masker, weight))
-        self._services.store.write_update(step.job.id, record.training_round, own)
-        return own
+        packer = Packer(layout, contribution, seed, masker, weight)
+        return self._services.store.write_update(
+            step.job.id, record.training_round, record.base, record.exponent, packer
+        )
 
     async def _evaluate(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
         """Evaluate the final model. This round has no training, so there is no update to commit to."""

@@ -1,26 +1,30 @@
 """The encrypted file in which this member keeps its update, so that it can serve it after a restart.
 
-After a marker byte, the file is a sequence of records, each with its length and encrypted on its own: a header, then
-the update's leaves in pieces. So no second copy of the update is ever in memory. Earlier releases encrypted it whole.
+After a marker byte, the file is a sequence of records, each with its length and encrypted on its own: a header, the
+update's leaves in pieces, and a trailer. So it is written while the update is encoded, and no second copy of the update
+is ever in memory. Earlier releases wrote no trailer, or encrypted the update whole.
 """
 
+import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from io import BufferedReader
+from pathlib import Path
 
 from node.base.codec import decode, encode
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.core.averaging.fedavg import Buffers
-from node.core.averaging.sum import CommittedUpdate, Encoded, Layout
+from node.core.averaging.sum import CommittedUpdate, Encoded, Layout, Packer
 from node.core.averaging.sum.integers import allocate
+from node.edge.storage.files import PRIVATE_MODE, write_parts_atomically
 from node.engine.training.records import read_record, record
 from node.ledger.contracts.training import Aggregation, LeafHash
 from node.ml.normalization import NormLayer, Span
 
-_MARKER = b"\x02"
+_MARKER = b"\x03"
+_MARKER_WITHOUT_TRAILER = b"\x02"
 """Files that were encrypted whole begin with 0x01."""
-_PIECE_BYTES = 1 << 19
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +57,23 @@ class _StoredLayout:
 
 
 @dataclass(frozen=True, slots=True)
+class _Figures:
+    """What is known only after the last piece."""
+
+    peak_exponent: int
+    clipped: int
+
+
+@dataclass(frozen=True, slots=True)
 class _Header:
     base: Digest
     exponent: int
-    peak_exponent: int
-    clipped: int
+    figures: _Figures
+    """Zeros if the file has a trailer."""
     seed: bytes
     layout: _StoredLayout
-    root: Digest
+    id: Digest
+    """Different for each update."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,22 +81,30 @@ class _ReleasedUpdate:
     training_round: int
     base: Digest
     exponent: int
-    peak_exponent: int
-    clipped: int
+    figures: _Figures
     seed: bytes
     packed: bytes
 
 
-def seal_update(sealer: Sealer, name: str, own: OwnUpdate) -> Iterator[bytes]:
-    """The parts of the file `name`."""
-    encoded, update = own.encoded, own.encoded.update
-    layout = _StoredLayout.of(update.layout)
-    header = _Header(own.base, own.exponent, encoded.peak_exponent, encoded.clipped, update.seed, layout, update.root)
-    yield _MARKER
-    yield from record(sealer.seal(name, encode(header)))
-    for at in range(0, len(update.packed), _PIECE_BYTES):
-        piece = bytes(update.packed[at : at + _PIECE_BYTES])
-        yield from record(sealer.seal(_piece_name(name, header, at), piece))
+def write_update(sealer: Sealer, path: Path, base: Digest, exponent: int, packer: Packer) -> OwnUpdate:
+    """Encode an update and store it durably. Raises `RuleError` and `OSError`, and then leaves no new file."""
+    header = _Header(base, exponent, _Figures(0, 0), packer.seed, _StoredLayout.of(packer.layout), _id_of(packer.seed))
+    finished: list[Encoded] = []
+
+    def parts() -> Iterator[bytes]:
+        yield _MARKER
+        yield from record(sealer.seal(path.name, encode(header)))
+        at = 0
+        for piece in packer.blocks():
+            yield from record(sealer.seal(_piece_name(path.name, header, at), piece))
+            at += len(piece)
+        # The leaves are hashed while the disk catches up.
+        finished.append(encoded := packer.finish())
+        trailer = encode(_Figures(encoded.peak_exponent, encoded.clipped))
+        yield from record(sealer.seal(_piece_name(path.name, header, at), trailer))
+
+    write_parts_atomically(path, parts(), mode=PRIVATE_MODE)
+    return OwnUpdate(base, exponent, finished[0])
 
 
 def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int, leaf_hash: LeafHash) -> OwnUpdate:
@@ -91,22 +112,35 @@ def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int, leaf
 
     Raises `DecodeError`, `FileError` and `OSError`.
     """
-    header: _Header | _ReleasedUpdate
-    if file.peek(1)[:1] == _MARKER:
-        file.read(1)
-        header = decode(_Header, sealer.open(name, read_record(file)))
-        layout = header.layout.layout(leaf_hash)
-        packed = allocate(layout.update_bytes(0, layout.count))
-        for at in range(0, len(packed), _PIECE_BYTES):
-            packed[at : at + _PIECE_BYTES] = sealer.open(_piece_name(name, header, at), read_record(file))
-        update = CommittedUpdate(layout, packed, header.seed)
-    else:
-        header = decode(_ReleasedUpdate, sealer.open(name, file.read()))
-        # Serving and summing don't distinguish values from padding.
-        update = CommittedUpdate(Layout(len(header.packed) // 3, leaf, leaf), header.packed, header.seed)
-    return OwnUpdate(header.base, header.exponent, Encoded(update, header.peak_exponent, header.clipped))
+    marker = file.peek(1)[:1]
+    if marker not in (_MARKER, _MARKER_WITHOUT_TRAILER):
+        return _open_whole(sealer.open(name, file.read()), leaf)
+    file.read(1)
+    header = decode(_Header, sealer.open(name, read_record(file)))
+    layout, figures, at = header.layout.layout(leaf_hash), header.figures, 0
+    packed = allocate(layout.update_bytes(0, layout.count))
+    while at < len(packed):
+        piece = sealer.open(_piece_name(name, header, at), read_record(file))
+        packed[at : at + len(piece)] = piece
+        at += len(piece)
+    if marker == _MARKER:
+        figures = decode(_Figures, sealer.open(_piece_name(name, header, at), read_record(file)))
+    update = CommittedUpdate(layout, packed, header.seed)
+    return OwnUpdate(header.base, header.exponent, Encoded(update, figures.peak_exponent, figures.clipped))
+
+
+def _open_whole(content: bytes, leaf: int) -> OwnUpdate:
+    stored = decode(_ReleasedUpdate, content)
+    # Serving and summing don't distinguish values from padding.
+    update = CommittedUpdate(Layout(len(stored.packed) // 3, leaf, leaf), stored.packed, stored.seed)
+    encoded = Encoded(update, stored.figures.peak_exponent, stored.figures.clipped)
+    return OwnUpdate(stored.base, stored.exponent, encoded)
+
+
+def _id_of(seed: bytes) -> Digest:
+    return Digest(hashlib.sha256(b"lepton/stored update" + seed).digest())
 
 
 def _piece_name(name: str, header: _Header, at: int) -> str:
     """Binds a piece to its update and its position."""
-    return f"{name} ({header.root.hex()}, byte {at})"
+    return f"{name} ({header.id.hex()}, byte {at})"

@@ -11,7 +11,7 @@
 from node.core.averaging.sum.integers import Buffer, Int32s, RuleError
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.leaves import Chunk, CommittedUpdate, Result, open_result_chunk, open_update_chunk
-from node.core.averaging.sum.packing import Contribution, Encoded, Integers, pack_update
+from node.core.averaging.sum.packing import Contribution, Encoded, Integers, Packer
 from node.core.averaging.sum.reduction import Total, reduce_range
 
 __all__ = [
@@ -23,11 +23,11 @@ __all__ = [
     "Int32s",
     "Integers",
     "Layout",
+    "Packer",
     "Result",
     "RuleError",
     "Total",
     "open_result_chunk",
     "open_update_chunk",
-    "pack_update",
     "reduce_range",
 ]

@@ -2,6 +2,7 @@
 
 import hashlib
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
@@ -71,38 +72,56 @@ class Encoded:
     """The number of values outside [-2^e, 2^e), or beyond the job's `max_update`."""
 
 
-def pack_update(
-    layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None, weight: int = 1
-) -> Encoded:
-    """Encode a contribution as leaves, and commit to them. Secure jobs need a `masker`. Raises `RuleError`.
+class Packer:
+    """Encodes a contribution as leaves. It yields them as it goes, so that they can be stored meanwhile."""
 
-    `seed` is 32 secret bytes for the salts and the padding, used for this update only. Reducers cannot weight masked
-    values, so these are multiplied by the member's `weight` here.
-    """
-    assert layout.aggregation.secure == (masker is not None), "only secure jobs are masked, and they always are"
-    if contribution.is_weighted and masker is None:
-        raise RuleError("only a masked contribution may be weighted, because reducers weight all others")
-    if contribution.length != layout.length:
-        raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
-    packed = allocate(layout.update_bytes(0, layout.count))
-    for block in layout.blocks(0, layout.count):
+    def __init__(
+        self, layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None, weight: int = 1
+    ) -> None:
+        """`seed` is 32 secret bytes for the salts and the padding, used for this update only. Raises `RuleError`.
+
+        Secure jobs need a `masker`. Reducers cannot weight masked values, so these are multiplied by `weight` here.
+        """
+        assert layout.aggregation.secure == (masker is not None), "only secure jobs are masked, and they always are"
+        if contribution.is_weighted and masker is None:
+            raise RuleError("only a masked contribution may be weighted, because reducers weight all others")
+        if contribution.length != layout.length:
+            raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
+        self.layout, self.seed = layout, seed
+        self._contribution, self._masker, self._weight = contribution, masker, weight
+        self._packed = allocate(layout.update_bytes(0, layout.count))
+        self._remaining = layout.blocks(0, layout.count)
+
+    def blocks(self) -> Iterator[memoryview]:
+        """Encode the remaining blocks, and yield the bytes of each. Raises `RuleError`."""
+        return map(self._pack, self._remaining)
+
+    def finish(self) -> Encoded:
+        """Encode the remaining blocks, and commit to all. Raises `RuleError`."""
+        for _ in self.blocks():
+            pass
+        update = CommittedUpdate(self.layout, self._packed, self.seed)
+        return Encoded(update, self._contribution.peak_exponent, self._contribution.clipped)
+
+    def _pack(self, block: Block) -> memoryview:
+        layout, contribution = self.layout, self._contribution
         values = contribution.values(block.start * layout.width, block.stop * layout.width)
         if not contribution.is_weighted:
             if values.dtype != np.int32 or values.min() < VALUE_MIN or values.max() > VALUE_MAX:
                 raise RuleError(f"a contribution must consist of int32 values of at most {VALUE_BITS} bits")
-            if masker is not None:
-                values = values * weight
+            if self._masker is not None:
+                values = values * self._weight
         if values.size < (block.stop - block.start) * layout.leaf:
-            values = _padded(layout, block, values, seed)
-        out = packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]
-        if masker is not None:
-            masker.mask(values, block.start * layout.leaf)
+            values = _padded(layout, block, values, self.seed)
+        out = self._packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]
+        if self._masker is not None:
+            self._masker.mask(values, block.start * layout.leaf)
             np.frombuffer(out, "<i4")[:] = values
         elif block.is_narrow:
             pack8(values, layout.leaf, VALUE_BITS, out, toward_zero=contribution.toward_zero)
         else:
             pack24(values, out)
-    return Encoded(CommittedUpdate(layout, packed, seed), contribution.peak_exponent, contribution.clipped)
+        return out
 
 
 def _padded(layout: Layout, block: Block, values: Int32s, seed: bytes) -> Int32s:

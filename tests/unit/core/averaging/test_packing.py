@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.core.averaging.sum import Contribution, Integers, Layout, RuleError, Total, limbs, pack_update
+from node.core.averaging.sum import Contribution, Integers, Layout, Packer, RuleError, Total, limbs
 from node.core.averaging.sum.integers import VALUE_MAX, VALUE_MIN
 from node.ledger.contracts.training import Aggregation
 from tests.tools.averaging import SEED, reduced
@@ -15,7 +15,7 @@ def test_the_total_is_the_weighted_sum(length, width):
     rows = np.random.default_rng(length).integers(VALUE_MIN, VALUE_MAX, (3, length), endpoint=True)
     layout, weights = Layout(length, width), [300, 200, 11]
 
-    updates = [pack_update(layout, Integers(row), SEED).update for row in rows]
+    updates = [Packer(layout, Integers(row), SEED).finish().update for row in rows]
 
     assert np.array_equal(Total(layout, [reduced(updates, weights)], weights).values(), weights @ rows)
 
@@ -26,7 +26,7 @@ def test_a_shortened_layout_keeps_the_leaves_and_their_padding(needed, width):
     layout = full.shortened(needed)
     rows = np.random.default_rng(needed).integers(VALUE_MIN, VALUE_MAX, (2, layout.length))
 
-    updates = [pack_update(layout, Integers(row), SEED).update for row in rows]
+    updates = [Packer(layout, Integers(row), SEED).finish().update for row in rows]
 
     assert (layout.count, layout.width, layout.leaf) == (full.count, width, width + 8)
     assert np.array_equal(Total(layout, [reduced(updates, [1, 1])], [1, 1]).values(), rows.sum(axis=0))
@@ -44,7 +44,7 @@ def test_a_value_that_does_not_fit_is_rejected(value):
 
 def test_a_contribution_of_another_length_is_rejected():
     with pytest.raises(RuleError, match="has 2 values, the job sums 3"):
-        pack_update(Layout(3), Integers([1, 2]), SEED)
+        Packer(Layout(3), Integers([1, 2]), SEED).finish()
 
 
 @pytest.mark.parametrize("split", [limbs.split, limbs.split_balanced])
@@ -65,17 +65,17 @@ class Unchecked(Contribution):
 @pytest.mark.parametrize("array", [np.int32([3_000_000]), np.int16([1000]), np.float32([0.9])])
 def test_any_contribution_is_checked(array):
     with pytest.raises(RuleError, match="int32 values of at most 22 bits"):
-        pack_update(Layout(1), Unchecked(array), SEED)
+        Packer(Layout(1), Unchecked(array), SEED).finish()
 
 
 def test_an_unmasked_contribution_is_not_weighted_twice():
     with pytest.raises(RuleError, match="only a masked contribution"):
-        pack_update(Layout(1), Unchecked(np.int32([3]), is_weighted=True), SEED)
+        Packer(Layout(1), Unchecked(np.int32([3]), is_weighted=True), SEED).finish()
 
 
 def test_weighting_and_masking_leave_the_contribution_unchanged():
     array, layout = np.ones(256, np.int32), Layout(256, aggregation=Aggregation(secure=True))
 
-    pack_update(layout, Unchecked(array), SEED, Participants((3, 1, 1)).masker("a"), weight=3)
+    Packer(layout, Unchecked(array), SEED, Participants((3, 1, 1)).masker("a"), weight=3).finish()
 
     assert (array == 1).all()

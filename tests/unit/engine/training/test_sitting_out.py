@@ -12,7 +12,8 @@ from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import OrgId
 from node.core.averaging import SaltedStatistics
-from node.core.averaging.sum import CommittedUpdate
+from node.core.averaging.sum import Integers, Packer
+from node.core.averaging.sum.masks import Masker
 from node.engine.exchange.requests import ask_for
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import input_name
@@ -69,8 +70,10 @@ def store_another(world, number):
         store.write_statistics(world.id, SaltedStatistics(bytes(32), store.statistics(world.id).blob))
         return
     own = store.update(world.id, number, world.job.leaf_values, world.job.options.leaf_hash)
-    other = CommittedUpdate(own.encoded.update.layout, own.encoded.update.packed, bytes(32))
-    store.write_update(world.id, number, replace(own, encoded=replace(own.encoded, update=other)))
+    layout = own.encoded.update.layout
+    masker = Masker(M0, {M0: bytes(32)}) if layout.aggregation.secure else None
+    other = Packer(layout, Integers([0] * layout.length), bytes(32), masker)
+    store.write_update(world.id, number, own.base, own.exponent, other)
 
 
 def lose_key(world, number):
