@@ -81,8 +81,14 @@ def write_atomically(path: Path, content: bytes, *, mode: int) -> None:
     os.close(replace_atomically(path, content, mode=mode))
 
 
-def write_parts_atomically(path: Path, parts: Iterable[bytes | memoryview], *, mode: int) -> None:
-    """Like `write_atomically`, for content that is not in memory as a whole."""
+def write_parts_atomically(
+    path: Path,
+    parts: Iterable[bytes | memoryview],
+    *,
+    mode: int,
+    on_written: Callable[[os.stat_result], None] = lambda status: None,
+) -> None:
+    """Like `write_atomically`, for content that is not in memory as a whole. `on_written` precedes the rename."""
 
     def write(draft: Path, descriptor: int) -> None:
         with open(descriptor, "wb", closefd=False) as file:
@@ -92,6 +98,7 @@ def write_parts_atomically(path: Path, parts: Iterable[bytes | memoryview], *, m
                 if pending >= WRITEBACK_BYTES:
                     start_writeback(descriptor)
                     pending = 0
+        on_written(os.fstat(descriptor))
 
     os.close(replace_atomically(path, b"", mode=mode, prepare=write))
 

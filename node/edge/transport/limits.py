@@ -32,9 +32,10 @@ FETCHES_PER_PEER_MAX = 8
 """Concurrent requests per peer, in each direction. Further requests wait at the sender."""
 PART_BYTES = 64 << 10
 """On a slow link, chunks are sent in parts of this size, so that the receiver sees progress."""
-QUICK_S_PER_BYTE = 0.1 / (1 << 20)
+QUICK_S_PER_BYTE = 0.4 / (1 << 20)
 """A link faster than this gets whole chunks, which saves per-frame overhead. So does a slower link, for chunks that it
-delivers in 0.1 s."""
+delivers in 0.4 s. The largest chunk then still fits in `IN_FLIGHT_S`. With a stricter bound, a fast link to a busy
+member would count as slow, and the parts would make that member busier."""
 CHUNK_OVERHEAD_BYTES = 1 << 10
 """Counted for each chunk in addition to its size, so that many tiny chunks are limited, too."""
 WINDOW_BYTES = 2 * (CHUNK_BYTES_MAX + CHUNK_OVERHEAD_BYTES)

@@ -116,13 +116,14 @@ class TrainingFiles:
                     state.update(piece)
                     yield piece
 
+        def remember(status: os.stat_result) -> None:
+            # Whoever saw the new file before its digest would hash it again.
+            self._digests[path] = (status.st_mtime_ns, status.st_size, Digest(state.digest()))
+
         make_private_folder(path.parent)
-        write_parts_atomically(path, hashed(), mode=PUBLIC_MODE)
-        digest = Digest(state.digest())
+        write_parts_atomically(path, hashed(), mode=PUBLIC_MODE, on_written=remember)
         _tombstone(path).unlink(missing_ok=True)
-        status = path.stat()
-        self._digests[path] = (status.st_mtime_ns, status.st_size, digest)
-        return digest
+        return Digest(state.digest())
 
     def write_state(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
         """Encrypt and store an exact job's intermediate state, and return its SHA-256. Raises `OSError`."""

@@ -34,7 +34,6 @@ from node.engine.training.requests import (
 )
 from node.engine.training.round_data import RunningRound
 from node.engine.training.starts import start_digest
-from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import (
     JobView,
     Phase,
@@ -132,7 +131,7 @@ class Server:
             # A second update from the same data would reveal more than the job's privacy terms account for.
             raise BulkRefused("the serving member's stored update does not match its commitment")
         for start, stop in own.layout.chunks(request.have, request.stop):
-            yield await to_thread_if_large(own.layout.update_bytes(start, stop), own.chunk, start, stop)
+            yield own.chunk(start, stop)
 
     def _why_no_result(self, peer: OrgId, request: ResultRequest) -> str | None:
         record = self._record(request.job, request.training_round)

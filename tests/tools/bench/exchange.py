@@ -6,6 +6,7 @@ a state in memory; the conductor sends every transaction to all members in one o
 
 import asyncio
 import contextlib
+import gc
 import resource
 import sys
 import time
@@ -21,7 +22,7 @@ import uvloop
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.daemon.allocator import tune_allocator
-from node.app.daemon.main import SWITCH_INTERVAL_S
+from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage import FileSealer, make_private_folder
@@ -367,4 +368,6 @@ async def _run(org: str, values: int, folder: Path) -> None:
 if __name__ == "__main__":
     tune_allocator()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    gc.freeze()
+    gc.set_threshold(*COLLECT_AFTER)
     uvloop.run(_run(sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])))
