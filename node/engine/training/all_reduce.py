@@ -119,10 +119,10 @@ class AllReduce:
         return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)
 
     def _advance(self, algorithm: Algorithm, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
-        state = algorithm.advance(base.state, step.record, total, earlier)
+        state, parts = algorithm.advance_in_parts(base.state, step.record, total, earlier)
         assert len(state.body) <= algorithm.state_bytes_max, "the other members could not download this state"
         assert state.preprocessing == base.state.preprocessing, "`advance` must keep the state's preprocessing"
-        return self._models.write(step.job, step.record.training_round, state)
+        return self._models.write(step.job, step.record.training_round, state, parts)
 
     def _weights(self, step: Step, contributors: Sequence[OrgId]) -> list[int]:
         return list(map(self._services.algorithm(step.job).weight, contributors))

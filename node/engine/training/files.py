@@ -105,7 +105,7 @@ class TrainingFiles:
             self._log(f"ignoring the stored update of round {training_round}, which is corrupt: {error}")
             return None
 
-    def write_model(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
+    def write_model(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
         path, state = self.path(job, training_round), hashlib.sha256()
 
@@ -125,7 +125,7 @@ class TrainingFiles:
         _tombstone(path).unlink(missing_ok=True)
         return Digest(state.digest())
 
-    def write_state(self, job: Digest, training_round: int, *parts: Buffer) -> Digest:
+    def write_state(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Encrypt and store an exact job's intermediate state, and return its SHA-256. Raises `OSError`."""
         file = b"".join(parts)
         self.write_sealed(_state_name(job, training_round), file)

@@ -7,13 +7,14 @@ encrypted. Only the last one becomes a model file.
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 
 from node.base.types import Digest
-from node.core.averaging.sum import Layout, RuleError
+from node.core.averaging.sum import Buffer, Layout, RuleError
 from node.engine.exchange import File, Watch
 from node.engine.training.access import is_intermediate
 from node.engine.training.algorithms.interface import Algorithm, State
@@ -116,7 +117,7 @@ class Models:
         async with Heartbeat("loading the model", watch, self._services.clock):
             model = await self._checked(algorithm, training_round, digest, file)
             if stored is None:
-                await asyncio.to_thread(store.write_model, job.id, training_round, file)
+                await asyncio.to_thread(store.write_model, job.id, training_round, [file])
         return model
 
     async def _download(self, algorithm: Algorithm, training_round: int, digest: Digest, watch: Watch) -> bytes:
@@ -164,8 +165,9 @@ class Models:
             raise LearnerError("this member derived another initial model from the same statistics")
         return Model(digest, state)
 
-    def write(self, job: JobView, training_round: int, state: State) -> Model:
-        """Store a state that this member has computed. Blocking."""
+    def write(self, job: JobView, training_round: int, state: State, parts: Iterable[Buffer] | None = None) -> Model:
+        """Store a state that this member computes. `parts` are those of `advance_in_parts`. Blocking."""
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
-        return Model(write(job.id, training_round, state.header, state.body), state)
+        body = [state.body] if parts is None else parts
+        return Model(write(job.id, training_round, chain([state.header], body)), state)

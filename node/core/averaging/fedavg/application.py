@@ -1,6 +1,7 @@
 """Applies a round's sum to the model, with elementwise IEEE 754 arithmetic that is the same on every machine."""
 
 import math
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -28,6 +29,14 @@ def apply_sums(
     momentum * (base - previous) to all values except buffers. Raises `RuleError` if the sizes do not match or the
     result is not finite.
     """
+    for _ in apply_in_parts(base, total, exponent, out, buffers, has_previous=has_previous):
+        pass
+
+
+def apply_in_parts(
+    base: Float32s, total: Total, exponent: int, out: Float32s, buffers: Buffers, *, has_previous: bool
+) -> Iterator[Float32s]:
+    """Like `apply_sums`, but yields consecutive parts of `out` as they become final."""
     aggregation, divisor = total.layout.aggregation, total.weight
     if not base.size == out.size == total.layout.length - buffers.added:
         raise RuleError(f"size mismatch: the sums do not cover the model's {base.size} values")
@@ -35,7 +44,10 @@ def apply_sums(
     if has_previous:
         for span in buffers.spans:
             out[span.start : span.stop] = base[span.start : span.stop]
-    appended = [np.zeros(0, np.int32)]
+    appended, final = [np.zeros(0, np.int32)], 0
+    # These buffers depend on the last values of the sum.
+    deferred = [span.start for span in buffers.fine] + [min(layer.mean, layer.variance) for layer in buffers.pooled]
+    first_deferred = min(deferred, default=base.size)
     for start, sums in total.blocks():
         at = slice(start, start + sums.size)
         size = base[at].size
@@ -49,9 +61,13 @@ def apply_sums(
             change += (base[at] - out[at]) * np.float32(aggregation.momentum_millionths / 1e6)
         if not np.isfinite(np.add(base[at], change, out=out[at])).all():
             raise RuleError("the new model has values that are not finite")
+        if (stop := min(start + size, first_deferred)) > final:
+            yield out[final:stop]
+            final = stop
     moments, low_limbs = np.split(np.concatenate(appended), [added_values(buffers.pooled)])
     add_low_limbs(out, buffers.fine, low_limbs, divisor, step)
     if buffers.pooled and aggregation.is_robust:
         RobustStatistics(buffers.pooled).pool(moments, divisor, base, out)
     elif buffers.pooled:
         Moments(buffers.pooled).pool(moments, divisor, out)
+    yield out[final:]

@@ -1,16 +1,16 @@
 """FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Final, cast
 
 from node.base.types import OrgId
-from node.core.averaging.fedavg import Buffers, Dither, Quantizer, apply_sums, flat, least_norm, limit_norm
+from node.core.averaging.fedavg import Buffers, Dither, Quantizer, apply_in_parts, flat, least_norm, limit_norm
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
-from node.core.averaging.sum.integers import allocate
+from node.core.averaging.sum.integers import Buffer, allocate
 from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
@@ -79,6 +79,14 @@ class FedAvg(Algorithm):
         return quantizer
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        following, parts = self.advance_in_parts(state, record, total, previous)
+        for _ in parts:
+            pass
+        return following
+
+    def advance_in_parts(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None
+    ) -> tuple[State, Iterable[Buffer]]:
         parameters = allocate(len(state.body))
         if previous is not None:
             with previous.open("rb") as file:
@@ -86,8 +94,8 @@ class FedAvg(Algorithm):
                 if file.readinto(parameters) != len(parameters):
                     raise OSError(f"{previous} is truncated")
         base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
-        apply_sums(base, total, record.exponent, new, buffers=buffers, has_previous=previous is not None)
-        return State(parameters, state.header, state.preprocessing)
+        parts = apply_in_parts(base, total, record.exponent, new, buffers, has_previous=previous is not None)
+        return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
 
     def check_terms(self) -> None:
         if self.job.exact:

@@ -8,7 +8,7 @@ dropouts, restarts and access rules. It never looks inside a state, whose size i
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -143,6 +143,16 @@ class Algorithm(ABC):
 
         `previous` is the file of the state before `state`, if `uses_previous_state` and there is one.
         """
+
+    def advance_in_parts(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None
+    ) -> tuple[State, Iterable[Buffer]]:
+        """Like `advance`, and also returns the body in parts. It may be complete only once they are all consumed.
+
+        The disk can then write a large state while it is computed.
+        """
+        following = self.advance(state, record, total, previous)
+        return following, [following.body]
 
     def check_terms(self) -> None:
         """Reject terms of the job that this algorithm cannot honour. By default, the sum must be exact."""

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.core.averaging.fedavg import Buffers, apply_sums
+from node.core.averaging.fedavg import Buffers, apply_in_parts, apply_sums
 from node.core.averaging.sum import CommittedUpdate, Layout, Total, open_update_chunk
 from node.core.averaging.sum.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
@@ -75,3 +75,20 @@ def test_values_are_clipped_at_max_update():
     layout = Layout(3, aggregation=Aggregation(bits=24, max_update_billionths=750_000_000))
     encoded = encode_update(layout, np.zeros(3, np.float32), np.float32([0.9, -5, 0.5]), 0, SEED)
     assert (values_of(encoded.update)[:3] / 2**21).tolist() == [0.75, -0.75, 0.5]
+
+
+@pytest.mark.parametrize("terms", [Aggregation(bits=24), Aggregation(rule=Rule.MEDIAN, max_byzantine=1, bits=24)])
+@pytest.mark.parametrize("pooled", [(), (NormLayer(140_000, 70_000, 50),)])
+def test_each_part_of_the_new_model_is_final_when_it_is_yielded(terms, pooled):
+    buffers, size = Buffers(pooled=pooled), 200_000
+    base, *models = np.random.default_rng(0).random((4, size), np.float32) / STATISTICS_SCALE
+    layout, new = Layout(size + buffers.added, aggregation=terms), np.empty(size, np.float32)
+    updates = [encode_update(layout, base, model, -5, SEED, pooled=pooled).update for model in models]
+    total = Total(layout, [reduced(updates, [1, 1, 1])], [1, 1, 1])
+
+    parts = [part.copy() for part in apply_in_parts(base, total, -5, new, buffers, has_previous=False)]
+
+    assert np.array_equal(np.concatenate(parts), new)
+    assert parts[0].size < 70_000
+    expected = (np.median if terms.is_robust else np.mean)(models, axis=0)
+    assert np.allclose(new[:70_000], expected[:70_000], rtol=0, atol=2e-8)

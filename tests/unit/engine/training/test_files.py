@@ -1,11 +1,15 @@
-"""A member's files of running jobs, after its daemon was killed."""
+"""A member's files of running jobs, after a write was interrupted."""
 
+import hashlib
 import signal
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from node.base.types import Digest
+from node.core.averaging.sum import RuleError
 from node.edge.storage import FileSealer
 from node.engine.training.files import TrainingFiles
 
@@ -22,7 +26,7 @@ replace_atomically(path, b"model", mode=0o644, prepare=lambda draft, descriptor:
 def test_what_a_killed_daemon_left_of_a_model_is_deleted_and_no_other_file_is(tmp_path: Path) -> None:
     models, inputs, sealer = tmp_path / "models", tmp_path / "inputs", FileSealer(bytes(32))
     files = TrainingFiles(models, inputs, sealer, print)
-    digest = files.write_model(JOB, 1, b"model")
+    digest = files.write_model(JOB, 1, [b"model"])
     kept = files.path(JOB, 1)
     own = kept.with_name(".notes.txt")
     own.write_text("the operator's")
@@ -34,3 +38,19 @@ def test_what_a_killed_daemon_left_of_a_model_is_deleted_and_no_other_file_is(tm
 
     assert set(kept.parent.iterdir()) == {kept, own}
     assert again.model(JOB, 1, digest) == b"model"
+
+
+def test_a_model_whose_computation_fails_halfway_leaves_the_old_file(tmp_path):
+    files = TrainingFiles(tmp_path / "models", tmp_path / "inputs", FileSealer(bytes(32)), print)
+    digest = files.write_model(JOB, 1, [b"old ", b"model"])
+
+    def parts():
+        yield bytes(1 << 20)
+        raise RuleError("not finite")
+
+    with pytest.raises(RuleError):
+        files.write_model(JOB, 1, parts())
+
+    assert digest == hashlib.sha256(b"old model").digest()
+    assert files.model(JOB, 1, digest) == b"old model"
+    assert list(files.path(JOB, 1).parent.iterdir()) == [files.path(JOB, 1)]

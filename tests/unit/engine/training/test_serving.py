@@ -68,7 +68,7 @@ class Desk:
         self.own = update_of(np.arange(LENGTH, dtype=np.int32))
         data.keep(OwnInput(Digest(bytes(32)), self.own.root), self.own)
         self.result = data.fetched[0, 2] = result_of(np.arange(512, dtype=np.int32))
-        self.model = self.store.write_model(self.id, 1, b"the model")
+        self.model = self.store.write_model(self.id, 1, [b"the model"])
         self.preparation = RoundData(self.store, self.id, 0, LEAF, LeafHash.BLAKE3)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
@@ -235,7 +235,7 @@ async def test_the_tail_of_a_model_is_never_empty(desk, start, tail):
 
 
 async def test_slow_readers_of_a_model_do_not_hold_it_in_memory(desk):
-    desk.model = desk.store.write_model(desk.id, 1, bytes(16 << 20))
+    desk.model = desk.store.write_model(desk.id, 1, [bytes(16 << 20)])
     desk.to("closed")
     request = encode(ask_for(ModelRequest(desk.id, 1, desk.model)))
 
@@ -252,7 +252,7 @@ async def test_slow_readers_of_a_model_do_not_hold_it_in_memory(desk):
 
 async def test_models_and_updates_are_kept_as_long_as_they_are_needed(desk, tmp_path):
     for number in range(MODELS_KEPT + 4):
-        desk.store.write_model(desk.id, number, bytes([number]))
+        desk.store.write_model(desk.id, number, [bytes([number])])
     desk.store.forget(desk.id, MODELS_KEPT + 3, best=0)
     names = {path.name for path in (tmp_path / "models").glob("*/*")}
     assert names == {f"round-{number}.safetensors" for number in (0, *range(3, MODELS_KEPT + 4))}
