@@ -68,9 +68,8 @@ class AllReduce:
             inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
             weights = self._weights(step, work.contributors)
             size = len(inputs) * layout.update_bytes(*span)
-            if step.job.aggregation.is_robust:
-                # With f + 1 ranges to hold and sum, this is when memory peaks.
-                await return_freed_memory(step.job.length)
+            # Memory peaks here, with this member's update, all inputs and their sum.
+            await return_freed_memory(step.job.length)
             async with Heartbeat("summing", step.watch, self._services.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
                 if step.job.waits:
