@@ -3,6 +3,8 @@
 Counted over the whole process tree: private memory (also swapped), page tables, shared anonymous mappings, memfds,
 POSIX shared memory and the sandbox's tmpfs folders. What processes share counts once. Libraries and input files don't
 count. Shared mappings count at their full size, because their pages stay allocated when they leave the resident set.
+
+A running task is measured up to 20 times a second, so this module avoids `pathlib` and buffered files.
 """
 
 import os
@@ -10,7 +12,7 @@ import re
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from pathlib import Path
+from itertools import chain
 from typing import Final
 
 import psutil
@@ -26,6 +28,9 @@ _SHARED_FILE: Final = re.compile(_SHARED)
 _SHARED_MAPPING: Final = re.compile(
     rf"^(\w+)-(\w+) (\S+) (\w+) (\w+):(\w+) (\d+) +(?:({_SHARED})|/dev/shm/)", re.MULTILINE
 )
+_SHARED_NAME: Final = re.compile(rf" (?:{_SHARED}|/dev/shm/)")
+_SIZE: Final = re.compile(r"\n(VmRSS|RssAnon|VmSwap|VmPTE|Pss_Anon|SwapPss):\s+(\d+) kB")
+_READ_BYTES: Final = 1 << 14
 
 
 def process_tree(pid: int) -> list[psutil.Process]:
@@ -43,14 +48,13 @@ def memory_used(tree: Collection[psutil.Process], *, inputs: Collection[FileId] 
     """
     if sys.platform != "linux":
         return _unique_bytes(tree)
-    folders = [folder for process in tree if (folder := _proc_folder(process.pid)) is not None]
-    shared = _shared_bytes(folders, inputs)
-    statuses = {folder: _sizes(folder / "status") for folder in folders}
+    statuses = dict(entry for process in tree if (entry := _status(process.pid)) is not None)
+    shared = _shared_bytes(statuses, inputs)
     bound = shared + sum(_private_bytes(status, {}) for status in statuses.values())
     if bound <= exact_above:
         return bound
     # A process that ends meanwhile has freed its memory, so its status is read again.
-    return shared + sum(_private_bytes(_sizes(one / "status"), _sizes(one / "smaps_rollup")) for one in folders)
+    return shared + sum(_private_bytes(_sizes(f"{one}/status"), _sizes(f"{one}/smaps_rollup")) for one in statuses)
 
 
 def _unique_bytes(tree: Iterable[psutil.Process]) -> int:
@@ -61,12 +65,12 @@ def _unique_bytes(tree: Iterable[psutil.Process]) -> int:
     return total
 
 
-def _proc_folder(pid: int) -> Path | None:
-    """Where /proc shows the process's memory: under another thread if the main thread has exited."""
-    folder = Path(f"/proc/{pid}")
-    if "VmRSS" in _sizes(folder / "status"):
-        return folder
-    return next((thread for thread in _entries(folder / "task") if "VmRSS" in _sizes(thread / "status")), None)
+def _status(pid: int) -> tuple[str, dict[str, int]] | None:
+    """The process's folder in /proc, and its status there. It is another thread's if the main thread has exited."""
+    for folder in chain([f"/proc/{pid}"], _entries(f"/proc/{pid}/task")):
+        if "VmRSS" in (status := _sizes(f"{folder}/status")):
+            return folder, status
+    return None
 
 
 def _private_bytes(status: dict[str, int], rollup: dict[str, int]) -> int:
@@ -74,7 +78,7 @@ def _private_bytes(status: dict[str, int], rollup: dict[str, int]) -> int:
     return resident + rollup.get("SwapPss", status.get("VmSwap", 0)) + status.get("VmPTE", 0)
 
 
-def _shared_bytes(folders: Collection[Path], inputs: Collection[FileId]) -> int:
+def _shared_bytes(folders: Collection[str], inputs: Collection[FileId]) -> int:
     scratch = {device: size for folder in folders for device, size in _scratch_folders(folder)}
     sizes: dict[FileId, int] = {}
     for folder in folders:
@@ -84,18 +88,18 @@ def _shared_bytes(folders: Collection[Path], inputs: Collection[FileId]) -> int:
     sizes.update(entry for folder in folders for entry in _open_files(folder))
     if sizes:
         # Decrypted datasets are memfds of this process, which a program without a sandbox opens by their paths.
-        inputs = {*inputs, *dict(_open_files(Path("/proc/self")))}
+        inputs = {*inputs, *dict(_open_files("/proc/self"))}
     files = sum(size for file, size in sizes.items() if file[0] not in scratch and file not in inputs)
     return files + sum(scratch.values())
 
 
-def _scratch_folders(folder: Path) -> Iterator[tuple[int, int]]:
+def _scratch_folders(folder: str) -> Iterator[tuple[int, int]]:
     """The device and used bytes of each tmpfs that the process has to itself."""
     if sys.platform != "linux":
         return
     for name in _SCRATCH:
         with suppress(OSError):
-            descriptor = os.open(folder / "root" / name, os.O_PATH | os.O_DIRECTORY)
+            descriptor = os.open(os.path.join(folder, "root", name), os.O_PATH | os.O_DIRECTORY)
             try:
                 device, usage = os.fstat(descriptor).st_dev, os.fstatvfs(descriptor)
             finally:
@@ -105,33 +109,44 @@ def _scratch_folders(folder: Path) -> Iterator[tuple[int, int]]:
                 yield device, (usage.f_blocks - usage.f_bfree) * usage.f_frsize + inodes * _INODE_BYTES
 
 
-def _mappings(folder: Path) -> Iterator[tuple[FileId, int]]:
-    for start, end, mode, offset, major, minor, inode, nameless in _SHARED_MAPPING.findall(_text(folder / "maps")):
+def _mappings(folder: str) -> Iterator[tuple[FileId, int]]:
+    maps = _text(f"{folder}/maps")
+    # Most processes have none, which this search finds out much faster.
+    if _SHARED_NAME.search(maps) is None:
+        return
+    for start, end, mode, offset, major, minor, inode, nameless in _SHARED_MAPPING.findall(maps):
         # A named file in /dev/shm that is only read may be an input.
         if nameless or mode.startswith("rw"):
             file = os.makedev(int(major, 16), int(minor, 16)), int(inode)
             yield file, int(offset, 16) + int(end, 16) - int(start, 16)
 
 
-def _open_files(folder: Path) -> Iterator[tuple[FileId, int]]:
-    for link in _entries(folder / "fd"):
+def _open_files(folder: str) -> Iterator[tuple[FileId, int]]:
+    for link in _entries(f"{folder}/fd"):
         with suppress(OSError):
             if _SHARED_FILE.match(os.readlink(link)):
-                status = link.stat()
+                status = os.stat(link)
                 yield (status.st_dev, status.st_ino), status.st_blocks * 512
 
 
-def _sizes(file: Path) -> dict[str, int]:
-    return {name: int(kib) << 10 for name, kib in re.findall(r"^(\w+):\s+(\d+) kB$", _text(file), re.MULTILINE)}
+def _sizes(file: str) -> dict[str, int]:
+    return {name: int(kib) << 10 for name, kib in _SIZE.findall(_text(file))}
 
 
-def _entries(folder: Path) -> list[Path]:
+def _entries(folder: str) -> Iterator[str]:
     with suppress(OSError):
-        return list(folder.iterdir())
-    return []
+        yield from (f"{folder}/{name}" for name in os.listdir(folder))
 
 
-def _text(file: Path) -> str:
+def _text(file: str) -> str:
     with suppress(OSError):
-        return file.read_bytes().decode("latin-1")
+        return _read(file)
     return ""
+
+
+def _read(file: str) -> str:
+    descriptor = os.open(file, os.O_RDONLY)
+    try:
+        return b"".join(iter(lambda: os.read(descriptor, _READ_BYTES), b"")).decode("latin-1")
+    finally:
+        os.close(descriptor)
