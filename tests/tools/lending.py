@@ -56,8 +56,24 @@ class Machine:
 class Village:
     """The organisations, their chain and their time."""
 
-    def __init__(self, seed: int, orgs: int, *, lost: float = 0.0, lazy: float = 0.0, byzantine: float = 0.0) -> None:
-        """`lost`, `lazy` and `byzantine` are parts of all members; never the first, which owns the task."""
+    def __init__(
+        self,
+        seed: int,
+        orgs: int,
+        *,
+        lost: float = 0.0,
+        lazy: float = 0.0,
+        byzantine: float = 0.0,
+        cores: int | None = None,
+        block_ms: int = BLOCK_MS,
+    ) -> None:
+        """`lost`, `lazy` and `byzantine` are parts of all members; never the first, which owns the task.
+
+        With `cores`, all machines have that size.
+        """
+        self._cores, self._block_ms = cores, block_ms
+        self.blocks = 0
+        """The number of blocks with a transaction."""
         self.random = Random(seed)
         self.orgs = [OrgId(f"m{number:03}") for number in range(orgs)]
         self.bench = ContractBench(TASKS, self.orgs)
@@ -75,7 +91,7 @@ class Village:
 
     def _machine(self, org: OrgId, lost: float, lazy: float, byzantine: float) -> Machine:
         draw, is_first = self.random.random(), org == self.orgs[0]
-        cores = 16 if is_first else self.random.choice((2, 4, 8, 16, 32))
+        cores = self._cores or (16 if is_first else self.random.choice((2, 4, 8, 16, 32)))
         lies = 0.0 if is_first or draw >= lazy + byzantine else 1.0 if draw < lazy else 0.2
         is_lost = not is_first and self.random.random() < lost
         lost_ms = self.now_ms + self.random.uniform(0, 600_000) if is_lost else float("inf")
@@ -114,10 +130,11 @@ class Village:
         return high
 
     def _block(self) -> None:
-        self.now_ms += BLOCK_MS
+        self.now_ms += self._block_ms
         while self._events and self._events[0][0] <= self.now_ms:
             heapq.heappop(self._events)[2]()
         calls, self._calls = self._calls, []
+        self.blocks += bool(calls)
         for org, call in calls:
             self.bench.time_ms = int(self.now_ms) - BLOCK_MS
             try:
@@ -125,7 +142,7 @@ class Village:
             except Rejected as refused:
                 if refused.code not in ("nothing-to-take", "nothing-reported", "ended"):
                     raise
-        for turn, (org, machine) in enumerate(self.machines.items(), int(self.now_ms) // BLOCK_MS):
+        for turn, (org, machine) in enumerate(self.machines.items(), int(self.now_ms) // self._block_ms):
             if self.now_ms < machine.lost_ms and (machine.has_news or not turn % QUIET_BLOCKS):
                 machine.has_news = False
                 self._look(org, machine)

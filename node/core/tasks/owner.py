@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from node.base.types import Digest, OrgId
 from node.core.tasks.pools import Pool
-from node.core.tasks.worker import Submission
+from node.core.tasks.worker import Submission, is_recent
 from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.tasks import Due, RangeId, Stop, Verdict, Verify
@@ -55,6 +55,8 @@ class Owner:
     _absent: set[OrgId] = field(default_factory=set)
     """Runners that failed to deliver the last result requested from them."""
     _aborted: dict[Digest, str] = field(default_factory=dict)
+    _waiting_ms: dict[Due, int] = field(default_factory=dict)
+    """Since when each verdict has been ready to submit."""
 
     def abort(self, id_: Digest, why: str) -> None:
         """Stop one of this member's tasks that cannot continue."""
@@ -82,6 +84,7 @@ class Owner:
         book = view(ledger, tasks.NAME)
         due = list(tasks.due(book, self.org))
         self._verdicts = {entry: verdict for entry, verdict in self._verdicts.items() if entry in due}
+        self._waiting_ms = {entry: self._waiting_ms.get(entry, time_ms) for entry in self._verdicts}
         active = set(tasks.active(book, self.org))
         self._checked = {pair for pair in self._checked if pair[0] in active}
         self._failures = {id_: failures for id_, failures in self._failures.items() if id_ in active}
@@ -89,13 +92,25 @@ class Owner:
         self._aborted = {id_: why for id_, why in self._aborted.items() if id_ in active}
         stops = self._stops(ledger, time_ms)
         ended = {stop.payload.task for stop in stops}
+        collects = self._collect(book, [entry for entry in due if entry.task not in ended], own)
         verdicts = [
             Submission("judge", Verify(id_, tuple(batch)[:REPORTS_MAX]))
             for id_ in dict.fromkeys(entry.task for entry in self._verdicts)
             if id_ not in ended
+            and not self._can_wait(book, id_, time_ms)
             and (batch := [verdict for entry, verdict in self._verdicts.items() if entry.task == id_])
         ]
-        return [*stops, *verdicts, *self._collect(book, [entry for entry in due if entry.task not in ended], own)]
+        return [*stops, *verdicts, *collects]
+
+    def _can_wait(self, book: View, id_: Digest, time_ms: int) -> bool:
+        """Whether more verdicts on this task will follow. Rejections are urgent, and so is a runner's first result."""
+        return any(entry.task == id_ and entry.runner not in self._absent for entry in self._collecting) and all(
+            is_recent(self._waiting_ms[entry], time_ms)
+            and not verdict.fault
+            and tasks.runner(book, id_, entry.runner).accepted > 0
+            for entry, verdict in self._verdicts.items()
+            if entry.task == id_
+        )
 
     def _collect(self, book: View, due: list[Due], own: Pool) -> list[Collect]:
         effects = []

@@ -1,6 +1,8 @@
 """Decides which ranges of items this member takes, runs and reports.
 
 The member prefetches items a few seconds before its cores would go idle. Its own tasks have priority.
+
+Every block costs all members CPU time, so a member with enough work takes and reports ranges in batches.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,13 +15,18 @@ from node.ledger.contracts import resources, tasks
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.resources import Waiting
 from node.ledger.contracts.resources.accounts import CORE_MS_MAX
-from node.ledger.contracts.tasks import Decline, RangeId, Report, Take, Task
+from node.ledger.contracts.tasks import Decline, Next, RangeId, Report, Take, Task
 from node.ledger.contracts.tasks.ranges import AHEAD_MS
 from node.ledger.contracts.tasks.types import ITEMS_MAX, REPORTS_MAX, WILLING_MAX
 from node.ledger.state import Readable
 
 MINUTE_MS = 60_000
-DUPLICATE_PREFETCH_DIVISOR = 3
+BATCH_MS = 2_000
+"""How long takes, reports and verdicts may wait to share a block with later ones."""
+LOW_PREFETCH_DIVISOR = 3
+"""A pool with less than 1/N of its prefetch left takes more without waiting for a batch."""
+QUICK_ITEM_MS = 250
+"""Quicker items are not worth a block each."""
 TAKES_MAX = 8
 """The maximum per block. The first ranges have one item each, so a large machine needs several."""
 
@@ -90,6 +97,8 @@ class Worker:
     _ranges: dict[RangeId, _RangeState] = field(default_factory=dict)
     _timings: dict[Digest, _Timing] = field(default_factory=dict)
     _declined: dict[Digest, str] = field(default_factory=dict)
+    _batch_ms: int | None = None
+    """When this member last took or reported ranges."""
 
     def item_ended(self, range_id: RangeId, spent_ms: int) -> None:
         """Record the running time of a finished item."""
@@ -132,9 +141,11 @@ class Worker:
             for take in self._takes(ledger, pool, waiting, time_ms)
         ]
         reports = self._reports(book)
-        if reports:
+        if reports and (takes or not all(self._can_wait(book, report, time_ms) for report in reports)):
             first = takes[0] if takes else Take((), (), 0)
             takes[:1] = [Take(tuple(reports), first.willing, first.items_max, first.lease)]
+        if takes:
+            self._batch_ms = time_ms
         return [*effects, *declines, *(Submission("take", take) for take in takes)]
 
     def _reconcile(self, book: View, pools: Sequence[Pool], why_not: WhyNot) -> list[Effect]:
@@ -181,6 +192,20 @@ class Worker:
                 reports.append(Report(range_id.task, range_id.start, work.result))
         return reports[:REPORTS_MAX]
 
+    def _can_wait(self, book: View, report: Report, time_ms: int) -> bool:
+        """Whether more results of this task will follow, and nobody is waiting for this one."""
+        range_id, progress = RangeId(report.task, report.start), tasks.progress(book, report.task)
+        item_range = tasks.item_range(book, range_id)
+        assert item_range is not None, "a member holds ranges that are not done"
+        may_be_reassigned = progress.given == self._ranges[range_id].task.terms.items and item_range.again_ms <= time_ms
+        return (
+            is_recent(self._batch_ms, time_ms)
+            and any(other.task == report.task and work.remaining for other, work in self._ranges.items())
+            # The first accepted result lets ranges grow.
+            and tasks.runner(book, report.task, self.org).accepted > 0
+            and not may_be_reassigned
+        )
+
     def _waiting(self, book: View, pools: Sequence[Pool], time_ms: int) -> dict[Digest, Task]:
         """The tasks that have items available for this member and may use one of its pools."""
         waiting = {}
@@ -188,7 +213,8 @@ class Worker:
             task = tasks.task(book, id_)
             assert task is not None, "it is active"
             is_here = bool(task.terms.sources) or any(pool.is_for(task.owner) for pool in pools)
-            if is_here and tasks.next_range(book, self.org, id_, task, 1, time_ms=time_ms) is not None:
+            offered = tasks.next_range(book, self.org, id_, task, 1, time_ms=time_ms) if is_here else None
+            if offered is not None and not _may_be_in_batch(offered, time_ms):
                 waiting[id_] = task
         return waiting
 
@@ -218,32 +244,49 @@ class Worker:
 
     def _takes(self, ledger: Readable, pool: Pool, waiting: dict[Digest, Task], time_ms: int) -> list[Take]:
         """The `take` calls that refill this pool, if it needs work."""
+        book, willing = view(ledger, tasks.NAME), self._willing(ledger, pool, waiting, time_ms)
+        if not willing:
+            return []
+        terms = waiting[willing[0]].terms
+        slots, timing = pool.slots(terms.needs), self._timings.get(willing[0], _Timing())
+        remaining = sum(work.remaining for work in self._ranges.values() if self._is_in(pool, work))
+        prefetch, is_early = _prefetch_count(slots, timing.item_ms), is_recent(self._batch_ms, time_ms)
+        progress = [tasks.progress(book, id_) for id_ in willing]
+        share = sum(
+            -(-(waiting[id_].terms.items - one.given) // max(1, one.runners))
+            for id_, one in zip(willing, progress, strict=True)
+        )
+        # Without a share, only duplicates of others' ranges are left, and most will finish before a slot is free here.
+        if remaining >= slots + (prefetch // LOW_PREFETCH_DIVISOR if is_early or not share else prefetch):
+            return []
+        items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, timing.item_ms)))
+        accepted = tasks.runner(book, willing[0], self.org).accepted
+        count = max(1, (slots - remaining) // max(1, 2 * accepted))
+        if progress[0].item_ms:
+            offered = (
+                tasks.next_range(book, self.org, id_, waiting[id_], items_max, time_ms=time_ms) for id_ in willing
+            )
+            size = max(one.count for one in offered if one is not None)
+            count = max(count, -(-min(share, slots + prefetch - remaining) // size))
+        elif is_early and not accepted and timing.item_ms < QUICK_ITEM_MS and len(willing) == 1:
+            # Ranges have one item until the owner's first verdict.
+            return []
+        return [Take((), willing, items_max, pool.lease)] * min(TAKES_MAX, count)
+
+    def _willing(self, ledger: Readable, pool: Pool, waiting: dict[Digest, Task], time_ms: int) -> tuple[Digest, ...]:
+        """The tasks to name in a `take` for this pool, the one with the highest priority first."""
         eligible = [
             Waiting(id_, task.owner, tasks.progress(view(ledger, tasks.NAME), id_).served_ms or task.proposed_ms)
             for id_, task in waiting.items()
             if self._is_for(pool, task) and pool.slots(task.terms.needs)
         ]
         if not eligible:
-            return []
+            return ()
         book = view(ledger, resources.NAME)
         oldest = resources.next_of(book, eligible, time_ms, by_age=True)
         by_priority = sorted(eligible, key=lambda candidate: resources.rank(book, candidate, time_ms))
-        willing = tuple(dict.fromkeys([by_priority[0].id, oldest.id, *(candidate.id for candidate in by_priority)]))[
-            :WILLING_MAX
-        ]
-        terms = waiting[willing[0]].terms
-        slots, timing = pool.slots(terms.needs), self._timings.get(willing[0], _Timing())
-        remaining = sum(work.remaining for work in self._ranges.values() if self._is_in(pool, work))
-        prefetch = _prefetch_count(slots, timing.item_ms)
-        if all(tasks.progress(view(ledger, tasks.NAME), id_).given == waiting[id_].terms.items for id_ in willing):
-            # Only duplicates of others' ranges are left, and most will finish before a slot is free here.
-            prefetch //= DUPLICATE_PREFETCH_DIVISOR
-        if remaining >= slots + prefetch:
-            return []
-        items_max = min(ITEMS_MAX, max(1, slots * MINUTE_MS // max(1, timing.item_ms)))
-        accepted = tasks.runner(view(ledger, tasks.NAME), willing[0], self.org).accepted
-        count = min(TAKES_MAX, max(1, (slots - remaining) // max(1, 2 * accepted)))
-        return [Take((), willing, items_max, pool.lease)] * count
+        ids = dict.fromkeys([by_priority[0].id, oldest.id, *(candidate.id for candidate in by_priority)])
+        return tuple(ids)[:WILLING_MAX]
 
     def _is_for(self, pool: Pool, task: Task) -> bool:
         if task.terms.sources or task.owner == self.org:
@@ -252,6 +295,17 @@ class Worker:
 
     def _is_in(self, pool: Pool, work: _RangeState) -> bool:
         return self._is_for(pool, work.task) and (work.leased == (pool.lease is not None))
+
+
+def is_recent(then_ms: int | None, time_ms: int) -> bool:
+    """Whether both times are in one batch period. All members use the same periods, so their batches share blocks."""
+    return then_ms is not None and then_ms // BATCH_MS == time_ms // BATCH_MS
+
+
+def _may_be_in_batch(offered: Next, time_ms: int) -> bool:
+    """Whether this is another member's range that may be overdue only because its report or verdict is batched."""
+    taken = offered.found
+    return taken is not None and bool(taken.runs) and time_ms < taken.again_ms + BATCH_MS
 
 
 def _prefetch_count(slots: int, item_ms: int) -> int:
