@@ -158,7 +158,7 @@ async def disturb(cluster, extreme, waves):
         await work.run_task(owner)
     await work.share(EXTREME, "ada", "plain")
     extreme.rate = 1
-    await cluster.until(lambda: any(key[:2] == ("tasks", "judge") for key in extreme.tried) or is_idle(cluster), 60)
+    await until_judged(work, extreme)
     for wave in range(waves):
         extreme.rate = 0
         await work.run_task(EXTREME)
@@ -184,5 +184,21 @@ async def disturb(cluster, extreme, waves):
         assert cluster[org].up.supervisor.failures == {}
 
 
+async def until_judged(work, extreme):
+    """Propose tasks until the extreme member distorts a verdict. It may run a short task alone, which needs none."""
+
+    def has_judged():
+        return any(key[:2] == ("tasks", "judge") for key in extreme.tried)
+
+    for _ in range(10):
+        await work.cluster.until(lambda: has_judged() or is_idle(work.cluster), 60)
+        if has_judged():
+            return
+        extreme.rate = 0
+        await work.run_task(EXTREME)
+        extreme.rate = 1
+
+
 def is_idle(cluster):
-    return not any(task["state"] == "running" for task in cluster["ada"].up.backend.read("tasks", {}))
+    tasks = cluster[EXTREME].up.backend.read("tasks", {})
+    return not any(task["state"] == "active" and task["owner"] == EXTREME for task in tasks)
