@@ -7,6 +7,7 @@ a state in memory; the conductor sends every transaction to all members in one o
 import asyncio
 import contextlib
 import gc
+import io
 import resource
 import sys
 import time
@@ -121,14 +122,14 @@ class GatedLearner(FakeLearner):
     ) -> Trained:
         """See `Learner`."""
         await self.may_train[training_round].wait()
-        values = np.resize(self.change, self.length)
-        values += np.frombuffer(base, dtype="<f4")
-        # Like a reply from the training process, the new model is briefly in memory twice.
-        new = values.tobytes()
-        del values
+        # Like a reply from the training process, the new model is collected in pieces.
+        values, new = np.frombuffer(base, dtype="<f4"), io.BytesIO()
+        for start in range(0, self.length, CHANGE_VALUES):
+            piece = values[start : start + CHANGE_VALUES]
+            new.write((piece + self.change[: len(piece)]).astype("<f4").tobytes())
         self._say({"trained": training_round})
         await self.may_return[training_round].wait()
-        return Trained(new, 0.5)
+        return Trained(new.getvalue(), 0.5)
 
 
 class BenchMember:
