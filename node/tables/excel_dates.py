@@ -3,7 +3,7 @@
 import re
 import shlex
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from node.tables.errors import TableError
 from node.tables.matching import name_words
-from node.tables.missing_codes import Floats, find_codes_in_counts
+from node.tables.missing_codes import Floats, find_codes_in_counts, is_customary_code
 from node.tables.raw import Numbers
 from node.tables.typed import as_text, plain, typed
 
@@ -73,13 +73,20 @@ def date_type(file: str, column: str, batches: Iterable[tuple[Any, Numbers]], re
         counts = pc.value_counts(pc.floor(typed("number", plain(cells))[0].drop_null()))
         days.update(dict(zip(counts.field("values").to_pylist(), counts.field("counts").to_pylist(), strict=True)))
     distinct = sorted(days)
-    if codes := find_codes_in_counts(column, np.array(distinct), np.array([days[day] for day in distinct]), real=real):
+    counts, isolated = np.array([days[day] for day in distinct]), _isolated_codes(distinct)
+    if codes := find_codes_in_counts(column, np.array(distinct), counts, real=real, labelled=isolated):
         missing, real_hint = (shlex.quote(f"{hint}={column}={codes[0].value}") for hint in ("missing", "real"))
         raise TableError(
             f"{file}, column {column}: {codes[0].value} looks like a missing-value code. If it is, pass "
             f"--read-as {missing}. If it is a date, pass --read-as {real_hint}"
         )
     return "timestamp[s]" if has_times else "date32[day]"
+
+
+def _isolated_codes(days: Sequence[float]) -> list[float]:
+    """The customary codes that are over a year from any other date, such as 9999, which would be 17 May 1927."""
+    others = np.array([day for day in days if not is_customary_code(day)])
+    return [day for day in days if is_customary_code(day) and not (np.abs(others - day) <= 366).any()]
 
 
 def from_serials(cells: Any, type_name: str) -> Any:

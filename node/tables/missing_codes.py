@@ -214,8 +214,10 @@ def _low_codes(column: _Histogram) -> list[float]:
     code, rest = column.values[0], column[1:]
     if code not in _NINES or len(rest) < QUANTITY_VALUES_MIN or _has_prices(rest):
         return []
-    is_detached = rest.values[0] >= 3 * code if code > 99 else rest.values[0] >= 10 * code and column.rows[0] > 1
-    return [code] * bool(is_detached)
+    if code == 99:
+        return [code] * bool(rest.values[0] >= 10 * code and column.rows[0] > 1)
+    gap, span = rest.values[0] - code, rest.values[-1] - rest.values[0]
+    return [code] * bool(gap >= 2 * code or gap >= 3 * span)
 
 
 def _run(codes: _Histogram) -> _Histogram:

@@ -116,6 +116,14 @@ def test_a_missing_code_does_not_silently_become_a_date(tmp_path, code):
     assert read(path, "excel-date=x", f"real=x={code}")["x"][0].year in (1902, 2173)
 
 
+def test_9999_is_a_date_only_among_other_dates_of_its_time(tmp_path):
+    with pytest.raises(TableError, match="pass --read-as missing=x=9999"):
+        read(csv(tmp_path, "x", [9_999, *range(15_000, 45_000, 100)]), "excel-date=x")
+    births = read(csv(tmp_path, "x", [9_999, *range(8_000, 30_000, 100)]), "excel-date=x")["x"]
+
+    assert births[0] == date(1927, 5, 17)
+
+
 def test_serial_dates_are_recognized_by_name_and_values():
     serials = np.arange(45_000.0, 45_100)
     dates = ["visit_date", "DOB", "admitted", "created_at", "Aufnahmedatum"]

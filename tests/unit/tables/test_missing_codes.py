@@ -59,6 +59,7 @@ def column(values, extra):
         ("days", np.repeat(np.arange(30), 300 // np.arange(5, 35)), {-1: 4}),
         ("score", SCORES, {-9: 10}),
         ("born", 2020 - AGES, {99: 5, 9999: 5}),
+        ("born", 2020 - AGES, {999: 5}),
         ("cholesterol_mg_dl", CHOLESTEROL, {0: 36}),
         ("RestingBP", CHOLESTEROL / 2, {0: 1}),
         ("chol", [], {0: 87}),
