@@ -195,7 +195,8 @@ def _from_table(
         print_note(TREES_SUGGESTION)
     # Validate after writing, so that a draft that exceeds a limit is there to be edited.
     Member(folder.dir, say=print_note).jobs.read(out)
-    _print_next_step(out, source.path or "FILE", draft.job.options)
+    is_data_set = source.path is not None and not Path(source.path).exists()
+    _print_next_step(out, source.path or "FILE", draft.job.options, is_data_set=is_data_set)
 
 
 def _draft_row(column: "Input") -> tuple[str, str, str]:
@@ -254,10 +255,10 @@ def _from_flower(
     _print_next_step(out, data or "PATH")
 
 
-def _print_next_step(out: Path, data: Path | str, options: str = "") -> None:
+def _print_next_step(out: Path, data: Path | str, options: str = "", *, is_data_set: bool = False) -> None:
     check = shlex.join(["lepton", "job", "check", str(out), "--data", str(data)])
     advice = f"Wrote {out}. Review it, then test it with: {check}"
     if options:
-        approve = shlex.join(["lepton", "job", "approve", "JOB", "--data", str(data)])
+        approve = shlex.join(["lepton", "job", "approve", "JOB", "--dataset" if is_data_set else "--data", str(data)])
         advice += f" {options}\nThese options are not part of the job, so approve it with: {approve} {options}"
     console.print(advice, markup=False, soft_wrap=True)

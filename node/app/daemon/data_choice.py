@@ -44,7 +44,7 @@ class DataChooser:
         if not path.is_relative_to(root):
             raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
         if not path.is_file():
-            raise OperatorRefusal(f"there is no file {data} in the member's folder")
+            raise OperatorRefusal(f"there is no file {data} in the member's folder; for a data set, use --dataset")
         # A link keeps its own name, as in training.
         return root / data
 
