@@ -9,8 +9,9 @@ from node.app.folder.settings import Folder
 from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest
 from node.learning.data.table import label_columns
+from node.learning.spec.columns import Boolean, Categorical, Survival
 from node.learning.spec.recipe import Recipe
-from node.tables import parse_read_as
+from node.tables import boolean_aliases, parse_read_as
 from node.tables.matching import match_names
 from node.tables.read_as import ReadAs, parse_number
 
@@ -48,10 +49,30 @@ def with_approved_codes(
         ]
         for pairs in (approved.missing, approved.real)
     )
+    for name, _, code in (pair.rpartition("=") for pair in missing):
+        if _is_valid(recipe, name, code):
+            raise InvalidArgument(
+                f"you approved this job with {as_options(code_hints([f'{name}={code}']))}, but {code} is also a valid "
+                f"value of that column. If it means missing in this file too, pass that option. If not, pass "
+                f"{as_options(code_hints(real=[f'{name}={code}']))}"
+            )
     if missing:
         options = as_options(code_hints(missing))
         note(f"using {options}, as in your approval of this job. For a value that is real in this file, pass --real")
     return (*hints, *code_hints(missing, real))
+
+
+def _is_valid(recipe: Recipe, name: str, code: str) -> bool:
+    """Whether a numeric code is a category or a truth value of the column, and so may be real in another file."""
+    if (number := parse_number(code)) is None:
+        return False
+    for column in (*recipe.columns, recipe.label):
+        if isinstance(column, Categorical) and column.name == name:
+            return number in map(parse_number, (*column.categories, *boolean_aliases(column.categories)))
+    flags = [column.name for column in recipe.columns if isinstance(column, Boolean)]
+    if isinstance(recipe.label, Survival | str):
+        flags.append(recipe.label if isinstance(recipe.label, str) else recipe.label.event)
+    return number in (0, 1) and name in flags
 
 
 def _mentions(given: ReadAs, column: str, value: str) -> bool:

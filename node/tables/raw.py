@@ -69,6 +69,10 @@ class RawTable:
     """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
     hidden_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """For each column, the value labels of the expected values that are read as codes, by code."""
+    removed_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """For each column, the value labels of the codes that the user declared as missing, by code."""
+    rounded: frozenset[str] = frozenset()
+    """The columns that are stored as float32 and have values of 2²⁴ or more, although their cells have another type."""
     applied_codes: frozenset[tuple[str, str]] = frozenset()
     """(column, code) for each declared missing code that the format's reader has found and removed."""
 

@@ -3,7 +3,10 @@
 import re
 from collections.abc import Collection, Mapping
 
+import pyarrow as pa
+
 from node.tables.matching import fold, name_words
+from node.tables.typed import typed
 
 PLACE_WORDS = frozenset({"state", "county", "city", "region", "country", "district", "province", "zip", "postcode"})
 PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
@@ -20,6 +23,13 @@ def is_nonresponse(label: str) -> bool:
     """Whether an English label only says that there is no value, as "(-1) Refused" does and "Missing teeth" doesn't."""
     text = re.sub(r"^[\W\d]+|\W+$", "", label.casefold()).replace("n/a", "na")
     return all(_NO_ANSWER.fullmatch(part.strip()) for part in re.split(r"[/,;]| or ", text))
+
+
+def truth_value(label: str) -> bool | None:
+    """What a yes or no label says, even with its code or a remark, as in "0. Yes" and "No, never". None for others."""
+    words = re.match(r"[\W\d]*([^\W\d]+)\s*($|[,;:(]|- )", label)
+    value: bool | None = typed("boolean", pa.array([words[1] if words else ""]))[0][0].as_py()
+    return value
 
 
 def with_event_last(levels: tuple[str, ...], labels: Mapping[float | str, str]) -> tuple[str, ...]:

@@ -146,9 +146,9 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
 def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumbers]:
     """Read a column of ids without converting it, for the `rows` that came from this file, with their row numbers.
 
-    Raises `LearnerError`.
+    Value labels don't replace the ids, and one such as "Unknown" makes its id missing. Raises `LearnerError`.
     """
-    opened = _open(path, rows.read_as, columns=[column], texts={column: ()}, only=True)
+    opened = _open(path, (*rows.read_as, "codes"), columns=[column], texts={column: ()}, only=True)
     if column not in opened.names:
         raise LearnerError(f"{path.name} is missing the column {column}, which the recipe requires.")
     table, numbers = joined(checked_batches(path, opened.batches))
@@ -156,7 +156,12 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
         raise LearnerError(f"{path.name} changed while it was read. Use a copy that nothing writes to.")
     if rows.kept is not None:
         table, numbers = select_rows(table, numbers, rows.kept)
-    return to_canonical_type(table[column].combine_chunks()), numbers
+    cells = to_canonical_type(table[column].combine_chunks())
+    if placeholders := list(opened.nonresponses.get(column, ())):
+        cells = pc.if_else(
+            pc.is_in(typed("number", plain(cells))[0], pa.array(placeholders, pa.float64())), None, cells
+        )
+    return cells.cast(pa.float32(), safe=False) if column in opened.rounded else cells, numbers
 
 
 def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:

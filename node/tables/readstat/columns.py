@@ -12,9 +12,10 @@ from node.tables.missing_codes import is_customary_code
 from node.tables.readstat.dates import DateFormat, as_iso_text, is_in_range
 from node.tables.readstat.parser import Variable
 from node.tables.typed import typed
-from node.tables.value_labels import is_nonresponse
+from node.tables.value_labels import is_nonresponse, truth_value
 
 _EXACT_INTEGER_MAX = float(1 << 53)
+_EXACT_FLOAT32_MAX = float(1 << 24)
 _UNLABELLED_MAX = 1_000
 """How many distinct values without a label are remembered."""
 _IBM_ZERO = 16.0**-65
@@ -31,9 +32,13 @@ class Column:
     """What the user declared as missing: codes or labels."""
     applied_codes: set[str] = field(default_factory=set)
     """Those of them that `cleaned` has found."""
+    removed_labels: dict[str, str] = field(default_factory=dict)
+    """The labels of the cells that were declared as missing by their code only, by code."""
     has_values: bool = False
     is_whole: bool = True
     has_invalid_dates: bool = False
+    is_rounded: bool = False
+    """Whether some values are too large for their storage type to tell neighbouring integers apart."""
     used_labels: dict[float | str, str] = field(default_factory=dict)
     unlabelled: set[float | str] = field(default_factory=set)
     """Some values without a label, if the variable has labels."""
@@ -60,6 +65,9 @@ class Column:
             ]
             found = {_key(name) for code in codes for name in (code, labels.get(code, code))}
             self.applied_codes.update(code for code in self.missing_codes if _key(code) in found)
+            self.removed_labels |= {
+                _spelled(code): labels[code] for code in codes if code in labels and _key(labels[code]) not in declared
+            }
             values = pc.if_else(pc.is_in(values, pa.array(codes, values.type)), None, values)
         return values
 
@@ -69,6 +77,8 @@ class Column:
         if not len(values):
             return
         self.has_values = True
+        if self.variable.storage == "float":
+            self.is_rounded |= pc.max(pc.abs(values)).as_py() >= _EXACT_FLOAT32_MAX
         if self.date is not None:
             self.has_invalid_dates |= not is_in_range(values, self.date)
         elif self.is_whole and self.variable.storage != "string":
@@ -107,15 +117,20 @@ class Column:
         by_code = sum(not (by_label and not isinstance(code, str) and is_customary_code(code)) for code in listed)
         # A measurement has few labels, such as 999 = "Refused", or the ends of a scale.
         is_categorical = self._are_missing_codes(self.unlabelled) and 2 * len(labels) > len(self.used_labels)
+        are_booleans = _are("boolean", labels.values())
         if by_label != by_code:
             self.is_labelled = by_label > by_code
+        elif is_number and (are_booleans or is_categorical) and (truths := _truth_values(labels)):
+            # With 1 = "Yes" and 2 = "No", or 0 = "0. Yes", the labels are the values.
+            self.is_labelled = any(code != truth for code, truth in truths.items())
+            if self.is_labelled and not are_booleans:
+                self.used_labels |= {code: "yes" if truth else "no" for code, truth in truths.items()}
         elif is_number:
-            # With 1 = "Yes" and 2 = "No", or 1 = "0" and 2 = "5", the labels are the values.
-            are_values = _are("boolean", labels.values()) or (is_categorical and _are("number", labels.values()))
-            self.is_labelled = are_values and not self._are_own_truth_values(labels)
+            # So they are with 1 = "0" and 2 = "5".
+            self.is_labelled = is_categorical and _are("number", labels.values())
         else:
             self.is_labelled = is_categorical or self.variable.storage == "string"
-        spellings = {code: str(code).removesuffix(".0") for code in listed}
+        spellings = {code: _spelled(code) for code in listed}
         if self.is_labelled:
             # A listed code keeps its spelling, so that `missing = [99]` also applies where 99 has a label.
             taken = set(map(_key, labels.values()))
@@ -133,10 +148,6 @@ class Column:
             and not answers & {code - 1, code + 1}
             for code in unlabelled
         )
-
-    def _are_own_truth_values(self, labels: Mapping[float | str, str]) -> bool:
-        """Whether the codes say the same as the labels, as with 0 = "No" and 1 = "Yes"."""
-        return list(labels) == list(typed("boolean", pa.array(list(labels.values())))[0].to_pylist())
 
     def converted(self, values: Any) -> Any:
         """The cells for `cleaned` values."""
@@ -158,6 +169,28 @@ def miscoded_categories(
     codes = set(map(_key, missing))
     categories = set(map(_key, listed)) - codes
     return {code: label for code, label in hidden_labels.items() if _key(code) in codes and _key(label) in categories}
+
+
+def removed_answers(removed_labels: Mapping[str, str], listed: Collection[str], missing: Collection[str]) -> list[str]:
+    """The codes in `removed_labels` whose labels are categories, or yes or no. `listed` includes the `missing` ones."""
+    categories = set(map(_key, listed)) - set(map(_key, missing))
+    return [
+        code
+        for code, label in removed_labels.items()
+        if not is_nonresponse(label) and (_key(label) in categories or truth_value(label) is not None)
+    ]
+
+
+def _truth_values(labels: Mapping[float | str, str]) -> dict[float | str, bool]:
+    """What each code means, if the labels say yes and no. Empty for a scale such as "Yes, daily" and "Yes, weekly"."""
+    if _are("boolean", labels.values()):
+        return dict(zip(labels, typed("boolean", pa.array(list(labels.values())))[0].to_pylist(), strict=True))
+    truths = {code: truth for code, label in labels.items() if (truth := truth_value(label)) is not None}
+    return truths if len(set(truths.values())) == len(labels) else {}
+
+
+def _spelled(code: float | str) -> str:
+    return str(code).removesuffix(".0")
 
 
 def _key(value: float | str) -> str:

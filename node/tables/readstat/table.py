@@ -64,6 +64,8 @@ def read_statistical_file(
         value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
         nonresponses={column.variable.name: labels for column in columns if (labels := column.nonresponses)},
         hidden_labels={column.variable.name: column.hidden_labels for column in columns},
+        removed_labels={column.variable.name: column.removed_labels for column in columns},
+        rounded=frozenset(column.variable.name for column in columns if column.is_rounded),
         applied_codes=frozenset((column.variable.name, code) for column in columns for code in column.applied_codes),
     )
 

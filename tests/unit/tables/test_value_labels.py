@@ -251,3 +251,56 @@ def test_job_draft_does_not_take_stata_day_counts_for_excel_dates(tmp_path):
     pyreadstat.write_dta(rows, tmp_path / "rows.dta")
 
     assert any("count from 1960" in note for note in draft_from_rows(tmp_path / "rows.dta", "y").notes)
+
+
+def recipe_with(column):
+    return JobSpec.parse(canonical_json({**LOGISTIC, "label": "y", "columns": [{"name": "x", **column}]})).recipe
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        {0: "Yes", 1: "No"},
+        {0: "0. Yes", 1: "1. No"},
+        {1: "(1) YES", 5: "(5) NO"},
+        {0: "Yes, currently", 1: "No - never"},
+        {1: "1. Yes", 0: "0. No"},
+    ],
+)
+def test_boolean_column_follows_its_yes_and_no_labels(tmp_path, labels):
+    recipe = recipe_with({"kind": "boolean"})
+
+    labelled, text = (read_rows(recipe, table(tmp_path, "x", one), labelled=True) for one in (labels, ["yes", "no"]))
+
+    assert labelled.codes["x"].tolist() == text.codes["x"].tolist()
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        {1: "No, never", 2: None, 3: None, 4: "Yes, always"},
+        {1: "No", 2: "Yes, weekly", 3: "Yes, daily"},
+        {1: "No pain", 2: "Yes please"},
+    ],
+)
+def test_numeric_scale_with_yes_and_no_in_its_labels_keeps_its_codes(tmp_path, labels):
+    rows = read_rows(recipe_with({"kind": "numeric"}), table(tmp_path, "x", labels), labelled=True)
+
+    assert rows.numeric["x"].tolist() == list(labels) * 20
+
+
+@pytest.mark.parametrize(
+    ("column", "labels"),
+    [
+        ({"kind": "boolean"}, {2: "no", 1: "yes"}),
+        ({"kind": "categorical", "categories": SEXES}, {2: "female", 1: "male"}),
+    ],
+)
+def test_members_missing_code_does_not_remove_a_valid_answer_unless_it_is_named_by_its_label(tmp_path, column, labels):
+    recipe, path = recipe_with(column), table(tmp_path, "x", labels)
+
+    with pytest.raises(LearnerError, match=f"means '{labels[2]}' in this file.* --missing x={labels[2]}.* --real x=2"):
+        read_rows(recipe, path, labelled=True, read_as=["missing=x=2"])
+    rows = read_rows(recipe, path, labelled=True, read_as=[f"missing=x={labels[2]}"])
+
+    assert (rows.codes["x"] == MISSING).tolist() == [True, False] * 20

@@ -1,12 +1,15 @@
 """How a private job with a unit identifies, counts and splits persons."""
 
 import json
+import struct
 from decimal import Decimal
 from uuid import UUID
 
 import numpy as np
+import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pyreadstat
 import pytest
 
 from node.learning.data.examples import read_rows
@@ -93,6 +96,37 @@ def test_ids_are_read_exactly(tmp_path, ids, expected):
 def test_an_unusable_id_is_rejected_with_its_row(tmp_path, ids, reason):
     with pytest.raises(LearnerError, match=f"column patient_id, row 3: the id .*{reason}"):
         summarize(encoded(), write(tmp_path, ids))
+
+
+def frame(ids):
+    return pl.DataFrame({"patient_id": ids, "age": [30, 40, 50], "ill": [0, 1, 0]})
+
+
+def write_stata_floats(rows, path):
+    """Write Stata's format 114 with `float` variables. pyreadstat only writes doubles."""
+    count = rows.width
+    header = struct.pack("<4BHI99x", 114, 2, 1, 0, count, rows.height) + b"\xfe" * count
+    names = b"".join(name.encode().ljust(33, b"\0") for name in rows.columns) + bytes(2 * count + 2)
+    formats = b"%9.0g".ljust(49, b"\0") * count + bytes((33 + 81) * count + 5)
+    path.write_bytes(header + names + formats + rows.to_numpy().astype("<f4").tobytes())
+
+
+def test_stata_float_ids_are_rejected_once_they_may_have_lost_digits(tmp_path):
+    for name, last in (("exact.dta", 2**24 - 1), ("rounded.dta", 200_000_001)):
+        write_stata_floats(frame([1, 2, last]), tmp_path / name)
+
+    assert rows_of(tmp_path / "exact.dta").persons.to_pylist() == ["1", "2", str(2**24 - 1)]
+    with pytest.raises(LearnerError, match=r"row 3: the id .*may have lost digits"):
+        rows_of(tmp_path / "rounded.dta")
+
+
+def test_value_labels_do_not_merge_persons_and_a_labelled_placeholder_is_rejected(tmp_path):
+    for name, labels in (("names.sav", {1: "Lee", 2: "Lee", 99: "Kim"}), ("unknown.sav", {99: "Unknown"})):
+        pyreadstat.write_sav(frame([1, 2, 99]), tmp_path / name, variable_value_labels={"patient_id": labels})
+
+    assert rows_of(tmp_path / "names.sav").persons.to_pylist() == ["1", "2", "99"]
+    with pytest.raises(LearnerError, match="row 3: the id is missing"):
+        rows_of(tmp_path / "unknown.sav")
 
 
 def test_an_id_that_the_member_declares_missing_is_rejected(tmp_path):
