@@ -5,7 +5,6 @@ rows in standard form. Cells stored as text stay text. Rows are numbered from 1,
 unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count.
 """
 
-import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -26,7 +25,7 @@ from node.tables.notation import FormatDetector, Notation, to_standard_form, wit
 from node.tables.parquet import read_parquet
 from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.readstat.columns import miscoded_categories, removed_answers
+from node.tables.readstat.answers import require_answers_kept
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
@@ -89,11 +88,7 @@ def open_rows(
     renames = match_names(columns, table.names)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
-    for name, shared in match_names(list(missing), selected).items():
-        _require_same_codes(source.name, name, table.hidden_labels.get(name, {}), texts[shared], missing[shared])
-    for name, shared in match_names([*texts, *numbers], selected).items():
-        removed = table.removed_labels.get(name, {})
-        _require_no_answers(source.name, name, removed, texts.get(shared, ()), missing.get(shared, ()))
+    require_answers_kept(source.name, table, selected, texts, numbers, missing)
     hints = resolve_hints(source.name, table.names, read_as)
     scan = _scan(table, hints)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
@@ -181,32 +176,6 @@ def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> Non
         raise TableError(f"{name} has duplicate column names ({', '.join(map(repr, repeated))}): rename them")
     if len(columns) > COLUMNS_MAX or not (columns or is_part):
         raise TableError(f"{name} must have 1 to {COLUMNS_MAX} columns")
-
-
-def _require_same_codes(
-    file: str, column: str, hidden_labels: Mapping[str, str], expected: Collection[str], missing: Collection[str]
-) -> None:
-    """Reject a column in which a shared missing code would remove a declared category."""
-    if clashes := miscoded_categories(hidden_labels, expected, missing):
-        pairs = listed([f"{code} = {label!r}" for code, label in clashes.items()], "codes")
-        raise TableError(
-            f"{file}, column {column}: the `missing` list has a code that is a declared category in this file "
-            f'({pairs}). Ask the proposer to replace the code with its label in their file, such as "Refused". Or '
-            "write this file's labels to a CSV file with lepton data convert, and use that"
-        )
-
-
-def _require_no_answers(
-    file: str, column: str, removed_labels: Mapping[str, str], expected: Collection[str], missing: Collection[str]
-) -> None:
-    """Reject a user's missing code that is a valid answer in this file. It was probably meant for another file."""
-    for code in removed_answers(removed_labels, expected, missing):
-        by_code, by_label = (shlex.quote(f"{column}={value}") for value in (code, removed_labels[code]))
-        raise TableError(
-            f"{file}, column {column}: {code} is declared as missing, but means {removed_labels[code]!r} in this "
-            f"file. To read it as missing anyway, pass --missing {by_label}. Otherwise remove the option or, if it "
-            f"comes from your approval, pass --real {by_code}"
-        )
 
 
 def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> list[str]:
