@@ -338,10 +338,12 @@ def _is_unsigned(rest: _Histogram, codes: _Histogram) -> bool:
         return True
     if is_quantity and _starts_at_zero(rest, codes):
         return True
+    # Real negative values would be integers as rarely as the positive ones are.
+    whole = positive[positive.values % 1 == 0].total / positive.total
+    if is_quantity and is_repeated and whole <= 0.5 and whole**codes.total <= 0.2**3:
+        return True
     if not np.isin(codes.values, (-1, -7, -8, -9)).any():
         return False
-    if is_quantity and is_repeated and positive[positive.values % 1 != 0].total >= 0.8 * positive.total:
-        return True
     if codes.values[0] == -1 and len(positive) >= 4:
         # A signed quantity with this many rows at -1 would have some at -2.
         is_spike = is_quantity and is_repeated and codes.total >= 3 * positive.rows[:NEIGHBORS].max()

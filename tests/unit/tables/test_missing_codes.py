@@ -50,6 +50,7 @@ def column(values, extra):
         ("income", INCOMES, {9_999_999: 2}),
         ("income", INCOMES, {-1: 4}),
         ("income", INCOMES, {9_999: 40}),
+        ("income", [*np.linspace(0.01, 9.9, 360), *[2, 3] * 70], {-3: 20}),
         ("gain", GAINS, {9_999_999: 20}),
         ("visits", VISITS, {-1: 30, 99: 10}),
         ("score", SCORES, {-999.9: 2, 999.9: 3}),
