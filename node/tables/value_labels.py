@@ -14,7 +14,7 @@ PLACE_WORDS |= {"hospital", "clinic", "centre", "center", "site"}
 _CODE = re.compile(r"-?[0-9]{1,3}(\.0+)?")
 _NO_ANSWER = re.compile(
     r"(do ?n.?t|do not|does ?n.?t) know|dk|na|refus(ed|al)( to answer)?|declined( to answer)?|no (answer|response|data)"
-    r"|missing( data| values?)?|unknown|inapplicable|prefer not to (say|answer)"
+    r"|missing( data| values?)?|unknown|inapplicable|does not apply|prefer not to (say|answer)"
     r"|not (answered|applicable|ascertained|asked|assessed|available|known|measured|recorded|reported|stated|sure)"
 )
 
@@ -56,6 +56,10 @@ def why_coded_differently(column: str, declared: Collection[str], rows: Mapping[
     ours, theirs = _kind(rows), _kind(dict.fromkeys(declared, 1))
     if {ours, theirs} == {"numeric codes", "words"}:
         return f"you have {ours} where {theirs} are expected"
+    if {True, False} <= set(map(truth_value, declared)):
+        answers = sum(count for text, count in rows.items() if truth_value(text) is not None)
+        if 2 * answers > sum(rows.values()):
+            return "you spell yes and no differently"
     if is_labelled and ours == theirs == "words" and not PLACE_WORDS & set(name_words(column)):
         return "your value labels may be in another language" if len(declared) > 1 else ""
     return ""

@@ -78,6 +78,14 @@ def test_job_approval_accepts_new_categories(tmp_path, name, categories, values)
     assert summarize(job(name, categories), table(tmp_path, name, values))[0]["outside"] == {}
 
 
+@pytest.mark.parametrize("values", [["N", "Y"], ["false", "true"], {0: "[0] no", 1: "[1] yes"}])
+def test_job_approval_stops_before_other_spellings_of_yes_and_no_become_categories(tmp_path, values):
+    outside = summarize(job("married", ["No", "Yes"]), table(tmp_path, "married", values))[0]["outside"]
+
+    with pytest.raises(LearnerError, match="you spell yes and no differently"):
+        require_ranges(outside, ())
+
+
 @pytest.mark.parametrize(("levels", "values", "reason"), DIFFERENT_CODINGS)
 def test_study_rejects_another_coding_and_does_not_add_it_as_levels(tmp_path, levels, values, reason):
     source, study = file_source(table(tmp_path, "sex", values)), plan("sex", levels)
