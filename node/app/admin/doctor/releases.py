@@ -13,7 +13,7 @@ from node.ledger.protocol import LATEST
 
 SECURITY_RELEASE = "0.4.0"
 """The latest release with security fixes. All releases before 0.4.0 report 0.1.0."""
-PROTOCOL_RELEASE = "0.4.0"
+PROTOCOL_RELEASE = "0.5.0"
 """The first release that supports the latest protocol version."""
 
 _VERSION = re.compile(r"([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})(?:\+[0-9a-z.]{1,12})?")
