@@ -63,6 +63,12 @@ class OutputFolder:
             while _clear(root, root, 1):
                 pass
 
+    def remove(self) -> None:
+        """Delete the folder itself, in whose extended attributes a program can store data too."""
+        self.clear()
+        with suppress(FileNotFoundError):
+            self.path.rmdir()
+
 
 @contextmanager
 def _opened(name: str | Path, parent: int | None = None) -> Iterator[int]:

@@ -1,7 +1,8 @@
 """Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, StateReader
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
@@ -31,6 +32,7 @@ from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ml.ports import DeviceError, Learner, LearnerError, Statistics
 from node.ml.selection import direction_problem
 from node.operator import OperatorRefusal
+from node.programs.data_folder import DataFolderError
 
 DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
 EARLIER_OUTPUTS_NOTE = "deleted the files that the program wrote during an earlier attempt to approve this job"
@@ -71,6 +73,8 @@ class Approvals:
         self._egress = egress
         self._programs = Programs(folder)
         self._placement = (DASK_NOTE,) if trains_on_dask else ()
+        self._attempts: set[Digest] = set()
+        """The jobs whose data is being checked."""
 
     def require_proposed(self, job: JobView) -> None:
         """Reject the approval of a job that has started or ended."""
@@ -93,22 +97,15 @@ class Approvals:
         path = self._chooser.file(data)
         await self._require_no_bypass(path, ())
         hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
-        statistics = await self._statistics(job, path, data, accept_range, hints)
-        try:
-            previous = await asyncio.to_thread(read_selection, self._folder.approvals, job.id)
-        except LearnerError as error:
-            raise OperatorRefusal(str(error)) from error
-        # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
-        # Other hints may give another row count, so they need a commitment and a record of their own.
-        if isinstance(previous, FileCommitment) and (previous.path, previous.read_as) == (data, hints.read_as):
-            salt = previous.salt
-        else:
-            salt = self._entropy.bytes(SALT_BYTES)
-        committed = await asyncio.to_thread(commit_data, path, data, salt)
-        committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
-        await self._mark_folder(hints)
-        await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
-        await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
+        async with self._attempt(job) as deleted:
+            committed = await asyncio.to_thread(self._commit, job, path, data, hints)
+            statistics = await self._statistics(job, path, data, accept_range, hints, deleted)
+            if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
+                raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
+            committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
+            await self._mark_folder(hints)
+            await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
+            await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "", self._org)
         approve = Approve(job.id, committed.commitment, statistics.rows)
         return PreparedApproval(approve, self._notes(statistics, charge))
@@ -128,17 +125,16 @@ class Approvals:
         hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         assert selection.root is not None
-        try:
-            path = await self._rows.choose(job.id, selection)
-            await self._require_no_bypass(path, (data,))
-            statistics = await self._statistics(job, path, data, accept_range, hints)
-            await self._mark_folder(hints)
-            await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
-        except LearnerError as error:
-            raise OperatorRefusal(str(error)) from error
-        finally:
-            # Others may approve late or never, so don't keep the data decrypted until the job starts.
-            await self._rows.release(job.id)
+        async with self._attempt(job) as deleted:
+            try:
+                path = await self._rows.choose(job.id, selection)
+                await self._require_no_bypass(path, (data,))
+                statistics = await self._statistics(job, path, data, accept_range, hints, deleted)
+                await self._mark_folder(hints)
+                await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
+            finally:
+                # Others may approve late or never, so don't keep the data decrypted until the job starts.
+                await self._rows.release(job.id)
         return PreparedApproval(Approve(job.id, selection.root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
@@ -191,12 +187,57 @@ class Approvals:
         except LearnerError as error:
             raise OperatorRefusal(str(error)) from error
 
+    @asynccontextmanager
+    async def _attempt(self, job: JobView) -> AsyncIterator[tuple[str, ...]]:
+        """Give an attempt to approve its own worker and output folder. Yields a note if that deleted files."""
+        if job.id in self._attempts:
+            raise OperatorRefusal("another attempt to approve this job is still checking its data; wait until it ends")
+        self._attempts.add(job.id)
+        try:
+            has_rival = await asyncio.to_thread(read_selection, self._folder.approvals, job.id) is not None
+            deleted = await self._discard_attempt(job)
+            try:
+                yield deleted
+            except BaseException:
+                await self._learner.close(job.id)
+                raise
+            finally:
+                if has_rival:
+                    # The ledger may still accept the earlier approval, whose data may differ from this one's.
+                    await self._discard_attempt(job)
+        except (LearnerError, DataFolderError) as error:
+            raise OperatorRefusal(str(error)) from error
+        finally:
+            self._attempts.remove(job.id)
+
+    async def _discard_attempt(self, job: JobView) -> tuple[str, ...]:
+        """A sandbox keeps a replaced file mounted, and a program may have copied rows to its output folder."""
+        await self._learner.close(job.id)
+        outputs = job_outputs(self._folder, job.id)
+        try:
+            had_files = await asyncio.to_thread(lambda: any(outputs.entries()))
+            await asyncio.to_thread(outputs.remove)
+        except OSError as error:
+            raise OperatorRefusal(f"cannot delete {outputs.path}: {error.strerror}") from error
+        if not had_files:
+            return ()
+        await asyncio.to_thread(job_logs(self._folder).append, job.id.hex(), [EARLIER_OUTPUTS_NOTE])
+        return (EARLIER_OUTPUTS_NOTE,)
+
+    def _commit(self, job: JobView, path: Path, data: str, hints: Hints) -> FileCommitment:
+        """Blocking. Raises `LearnerError`, `DataFolderError`, `OSError`."""
+        previous = read_selection(self._folder.approvals, job.id)
+        # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
+        # Other hints may give another row count, so they need a commitment and a record of their own.
+        if isinstance(previous, FileCommitment) and (previous.path, previous.read_as) == (data, hints.read_as):
+            return commit_data(path, data, previous.salt)
+        return commit_data(path, data, self._entropy.bytes(SALT_BYTES))
+
     async def _statistics(
-        self, job: JobView, path: Path, name: str, accept_range: Collection[str], hints: Hints
+        self, job: JobView, path: Path, name: str, accept_range: Collection[str], hints: Hints, deleted: Sequence[str]
     ) -> Statistics:
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
-            deleted = await self._delete_earlier_outputs(job)
             algorithm = algorithm_of(job, self._learner)
             if JobSpec.lenient(job.terms.recipe).has_columns:
                 statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
@@ -217,19 +258,6 @@ class Approvals:
     async def _mark_folder(self, hints: Hints) -> None:
         if changes_rows(hints.read_as):
             await asyncio.to_thread(raise_folder_format, self._folder)
-
-    async def _delete_earlier_outputs(self, job: JobView) -> tuple[str, ...]:
-        """An earlier attempt may have used other data, which the program must not carry into the job."""
-        outputs = job_outputs(self._folder, job.id)
-        try:
-            if not await asyncio.to_thread(lambda: any(outputs.entries())):
-                return ()
-            await self._learner.close(job.id)
-            await asyncio.to_thread(outputs.clear)
-        except OSError as error:
-            raise OperatorRefusal(f"cannot empty {outputs.path}: {error.strerror}") from error
-        await asyncio.to_thread(job_logs(self._folder).append, job.id.hex(), [EARLIER_OUTPUTS_NOTE])
-        return (EARLIER_OUTPUTS_NOTE,)
 
     def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
         device = [f"this job trains on {statistics.device}"] if statistics.device else []

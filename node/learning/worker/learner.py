@@ -448,9 +448,6 @@ class _Process:
         async with self._lock:
             if request["do"] in _LEDGER_RECIPE_REQUESTS:
                 parts = [JobSpec.lenient(parts[0]).with_source(self._launch.source), *parts[1:]]
-            if reply_type is messages.StatisticsReply and self._worker is not None and self._worker.has_folder:
-                # The folder may have changed since an earlier attempt to approve the job.
-                await self._kill()
             reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
             if isinstance(reply, messages.ErrorReply) and self._worker and self._worker.needs_archive(reply.reason):
                 self._archived = data

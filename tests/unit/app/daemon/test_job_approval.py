@@ -1,5 +1,6 @@
 """By which right a member trains on another's data set, where the operator names none."""
 
+import asyncio
 import json
 import os
 from dataclasses import replace
@@ -13,6 +14,7 @@ from node.app.daemon.job_approval import Approvals
 from node.app.folder.approved_data import ApprovedRows, read_selection
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.formats import record_folder_format, require_supported_formats
+from node.app.folder.program_files import job_outputs
 from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import Writes
@@ -69,6 +71,9 @@ class Desk:
 
     async def release(self, job: Digest) -> None:
         self.open.discard(job)
+
+    async def close(self, job):
+        """There is no worker."""
 
     async def statistics(self, job: Digest, recipe: bytes, path: Path) -> Statistics:
         return Statistics(b"", 7, ("all rows are 0",), ("read with decimal commas",), self.outside)
@@ -344,3 +349,71 @@ async def test_older_releases_refuse_only_approvals_that_they_would_misread(tmp_
     assert folder.format.read_text() == f"lepton folder {1 if is_older else 2}\n"
     # Releases without a format file need this key.
     assert ("salt" in json.loads((folder.approvals / f"{JOB.hex()}.json").read_text())) == is_older
+
+
+class Mounter(Desk):
+    """Like a sandbox, its worker keeps the first file that it read. Its program copies the rows to its outputs."""
+
+    def __init__(self, folder):
+        super().__init__()
+        self.outputs, self.mounted, self.may_reply = job_outputs(folder, JOB), None, asyncio.Event()
+        self.has_read = asyncio.Event()
+        self.may_reply.set()
+        self.approvals = Approvals("bob", folder, self.bench.state, self, self, None, SimpleNamespace(bytes=os.urandom))
+
+    async def statistics(self, job, recipe, path):
+        self.mounted = self.mounted or await asyncio.to_thread(path.read_text)
+        self.outputs.open(self.mounted).close()
+        self.has_read.set()
+        await self.may_reply.wait()
+        return Statistics(b"", len(self.mounted), outside=self.outside)
+
+    async def close(self, job):
+        self.mounted = None
+
+    @property
+    def files(self):
+        return [entry.path for entry in self.outputs.entries()]
+
+
+async def test_an_attempt_after_a_refusal_gets_a_new_worker_and_a_new_output_folder(tmp_path):
+    desk = Mounter(Folder(tmp_path))
+    desk.outside = {"age": "high"}
+    (tmp_path / "rows.csv").write_text("abc")
+    with pytest.raises(OperatorRefusal, match="--accept-range"):
+        await desk.approvals.with_file(plain_job(), "rows.csv")
+    assert (desk.mounted, desk.files) == (None, ["abc"])
+    desk.outputs.path.chmod(0o755)
+
+    (tmp_path / "rows.csv").write_text("ab")
+    prepared = await desk.approvals.with_file(plain_job(), "rows.csv", ["age"])
+
+    assert (prepared.approve.rows, desk.mounted, desk.files) == (2, "ab", ["ab"])
+    assert desk.outputs.path.stat().st_mode & 0o777 == 0o700
+
+
+async def test_an_attempt_leaves_nothing_behind_if_the_ledger_may_accept_an_earlier_one(tmp_path):
+    desk = Mounter(Folder(tmp_path))
+    for name in ("a.csv", "bc.csv"):
+        (tmp_path / name).write_text(name)
+
+    counts = [(await desk.approvals.with_file(plain_job(), name)).approve.rows for name in ("a.csv", "bc.csv")]
+
+    assert (counts, desk.mounted, desk.files) == ([5, 6], None, [])
+
+
+async def test_an_attempt_excludes_others_and_fails_if_its_file_is_replaced_meanwhile(tmp_path):
+    desk = Mounter(Folder(tmp_path))
+    desk.may_reply.clear()
+    (tmp_path / "rows.csv").write_text("abc")
+    first = asyncio.create_task(desk.approvals.with_file(plain_job(), "rows.csv"))
+    await desk.has_read.wait()
+
+    (tmp_path / "rows.csv").write_text("ab")
+    with pytest.raises(OperatorRefusal, match="another attempt"):
+        await desk.approvals.with_file(plain_job(), "rows.csv")
+    desk.may_reply.set()
+
+    with pytest.raises(OperatorRefusal, match="changed while it was checked"):
+        await first
+    assert read_selection(tmp_path / "approvals", JOB) is None
