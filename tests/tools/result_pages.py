@@ -1,8 +1,10 @@
 """A study on a chain in memory, whose members report the results of local runs, for tests of saved results.
 
-`python -m tests.tools.result_pages` records the pages of the latest format. Never run it for a released format.
+`python -m tests.tools.result_pages FOLDER` records pages for a new format. Never record a released one again.
 """
 
+import sys
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -18,7 +20,7 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, encode_state, salt_line
-from node.app.formats.result_page import FORMAT, write_page
+from node.app.formats.result_page import write_page
 from node.base.codec import encode
 from node.ledger.contracts import studies
 from node.ledger.contracts import training as t
@@ -42,6 +44,25 @@ PLAN = parse_plan(
         "cohorts": {"all": {}},
     }
 )
+TIME = "days; $(id)"
+UNUSUAL_PLAN = parse_plan(
+    {
+        "k": 7,
+        "columns": {
+            **PLAN.model_dump()["columns"],
+            TIME: {"kind": "numeric", "exposure": True, "time_grid": (0.0, 100.0, 250.0, 400.0)},
+            "stage": {"kind": "categorical", "levels": ("1", "2.0", "3")},
+            "smokes": {"kind": "categorical", "levels": ("false", "true")},
+        },
+        "cohorts": {
+            "all": {},
+            "complete": {"complete": ("age", "visits")},
+            "with age": {"complete": ("age",)},
+            "adults": {"where": ("age >= 18", "visits < days", "sex in [F, 'M']"), "complete": ("stage", "smokes")},
+        },
+    }
+)
+"""For the warnings and remedies that ordinary results lack."""
 
 
 def frame(site):
@@ -51,6 +72,7 @@ def frame(site):
     end = random.uniform(300, 1000, ROWS)
     numbers = {"age": age, "days": np.ceil(np.minimum(event, end)), "visits": random.poisson(2 + sex)}
     codes = {"sex": sex, "arm": arm, "died": event < end, "site": np.full(ROWS, site)}
+    numbers[TIME], codes["stage"], codes["smokes"] = numbers["days"], age % 3, age % 2
     return Frame(
         ROWS,
         {name: values.astype(np.float64) for name, values in numbers.items()},
@@ -65,22 +87,23 @@ def predictions(site, task):
     return frame_of(labels.tobytes(), scores.tobytes())
 
 
-def final_state(query):
+def final_state(query, plan=PLAN, **changes):
     sites = range(len(OWNERS))
     frames = [predictions(site, query.task) if query.kind == "validate" else frame(site) for site in sites]
-    return salt_line() + encode_state(Answered(run_locally(Analysis(PLAN, query, tuple(OWNERS)), frames)))
+    return salt_line() + encode_state(Answered(run_locally(Analysis(plan, query, tuple(OWNERS)), frames) | changes))
 
 
 class StudyStory(Story):
     """An active study of three data owners and an analyst."""
 
-    def __init__(self, name="Dose finding"):
+    def __init__(self, name="Dose finding", plan=PLAN, incomplete=()):
         super().__init__()
         expires_ms = self.society.time_ms + DAY_MS
-        terms = studies.StudyTerms(name, "tests", tuple(OWNERS), (ANALYST,), (), 99, expires_ms, encode_plan(PLAN))
+        terms = studies.StudyTerms(name, "tests", tuple(OWNERS), (ANALYST,), (), 99, expires_ms, encode_plan(plan))
         self.study = self.call(ANALYST, "propose", terms, studies.CONTRACT)
         for org in OWNERS:
-            self.call(org, "approve", studies.Approve(self.study, sha256(org.encode()), ROWS + 7), studies.CONTRACT)
+            approval = studies.Approve(self.study, sha256(org.encode()), ROWS + 7)
+            self.call(org, "approve", replace(approval, incomplete=incomplete), studies.CONTRACT)
 
     def ask(self, query):
         self.id = self.call(ANALYST, "ask", studies.Ask(self.study, query.kind, 3, encode_recipe(query)), "studies")
@@ -105,7 +128,7 @@ class StudyStory(Story):
         return write_page(self.genesis, self.society.state, self, self.id, self.state, verify_hash)
 
 
-def record():
+def record(folder):
     queries = {
         "count": Count(),
         "table1": Table1(variables=("age", "visits", "sex"), by="arm"),
@@ -119,12 +142,33 @@ def record():
         "validate-binary": Validate(job="3f9a" * 16, task="binary", outcome="died = 1"),
         "validate-regression": Validate(job="3f9a" * 16, task="regression", outcome="days"),
     }
-    folder, story = RECORDED / str(FORMAT), StudyStory()
-    folder.mkdir(parents=True, exist_ok=True)
+    _save(folder, StudyStory(), queries, PLAN)
+
+
+def record_unusual(folder):
+    plan, time = UNUSUAL_PLAN, f"`{TIME}`"
+    queries = {
+        "count-other-cohort": Count(cohort="complete"),
+        "table1-by-site": Table1(variables=("arm", TIME), by="site", cohort="adults"),
+        "crosstab-wide": Crosstab(row="arm", column="stage", cohort="adults"),
+        "histogram-ungrouped": Histogram(column="age", cohort="complete"),
+        "km-beyond-grid": KaplanMeier(time=TIME, event="stage", event_level="3"),
+        "cox-event-level": cox_query(f"Surv({time}, stage == 3) ~ sqrt(age) + smokes", plan, ties="breslow"),
+        "glm-offset": glm_query(f"visits ~ 0 + sex + stage + offset(log({time}))", plan, family="poisson"),
+        "glm-logical": glm_query("smokes ~ factor(stage) + I(age^2)", plan, family="binomial"),
+    }
+    story = StudyStory(plan=plan, incomplete=("age", "smokes", "stage", "visits"))
+    _save(folder, story, queries, plan, trimmed=True, dropped=True, uninformative=True)
+
+
+def _save(folder, story, queries, plan, **changes):
+    folder.mkdir(parents=True)
     (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
     for name, query in queries.items():
-        (folder / f"{name}.html").write_bytes(story.ask(query).finish(final_state(query)).page().encode())
+        page = story.ask(query).finish(final_state(query, plan, **changes)).page()
+        (folder / f"{name}.html").write_bytes(page.encode())
 
 
 if __name__ == "__main__":
-    record()
+    record(RECORDED / sys.argv[1])
+    record_unusual(RECORDED / f"{sys.argv[1]}-unusual")

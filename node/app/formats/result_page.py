@@ -3,9 +3,11 @@
 The page embeds the query's final state, and proofs of the ledger's records: that state's digest, the query, and the
 study with its plan. It is a pure function of those.
 
-**The output of a format must therefore never change**, not even its wording or style. That covers everything in
-`node.analytics.reports` that reaches the page. A change needs a new format, with the old code kept for the pages that
-exist. `tests/unit/app/formats/results/` has pages that every version must verify.
+**The output of a format must therefore never change**, not even its wording or style. The formats in
+`node.analytics.reports` and `_provenance` here are frozen. To change a report or to add a field to plans or queries,
+add a format to `_REPORTS`. `tests/unit/app/formats/results/` has pages that every version must verify.
+
+A page gets the earliest format that shows its result as the latest does, so that earlier releases can verify it.
 """
 
 import hashlib
@@ -14,15 +16,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from pydantic import TypeAdapter
-
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports.build import MALFORMED, build_report
-from node.analytics.reports.render.markup import Markup, join, tag
-from node.analytics.reports.render.page import UNVERIFIABLE, as_page, facts
-from node.analytics.reports.report import Report
-from node.analytics.spec.plan import decode_plan
-from node.analytics.spec.query import Analysis, Query
+from node.analytics.reports import format2
+from node.analytics.reports.format1 import build as format1
+from node.analytics.reports.format1.inputs import read_analysis
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.render.page import UNVERIFIABLE, as_page, facts
+from node.analytics.reports.format1.report import Report
 from node.analytics.sums.state import Withheld, read_outcome
 from node.app.formats.modelcard.markup import moment
 from node.app.formats.proven_page import PageKind, pack
@@ -35,7 +35,8 @@ from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.query_record import QueryRecord, read_query
 from node.ledger.errors import Unprovable, Untrusted
 
-FORMAT: Final = 1
+_REPORTS: Final = {1: format1.build_report, 2: format2.build_report}
+FORMAT: Final = max(_REPORTS)
 """The latest format."""
 
 
@@ -88,7 +89,10 @@ def write_page(
 ) -> str:
     """Return the page of a query with this final state. Raises `AnalyticsError`, `LedgerError`."""
     embedded = Embedded(query, prove_query(ledger, chain, lambda records: read_query(records, query)), state)
-    return _render(genesis, embedded, pack(encode(embedded)), verify)[2]
+    record = _verify_record(genesis, embedded, verify)
+    latest = _report(FORMAT, record, state)
+    version = next(each for each in _REPORTS if _report(each, record, state) == latest)
+    return _render(version, genesis, embedded, record, pack(encode(embedded)))[1]
 
 
 def verify_page(path: Path, genesis: Genesis, verify: Verifier = crypto.verify) -> VerifiedResult:
@@ -103,13 +107,14 @@ def verify_page(path: Path, genesis: Genesis, verify: Verifier = crypto.verify) 
         raise ResultPageError(
             f"{path} is not verifiable: it was computed from a local file with --data. Run the query in a study"
         )
-    _, proof, embedded = RESULT.unpack(path, content, Embedded)
+    version, proof, embedded = RESULT.unpack(path, content, Embedded)
     RESULT.require_network(path, embedded.excerpt, genesis)
     try:
-        record, report, expected = _render(genesis, embedded, proof, verify)
+        record = _verify_record(genesis, embedded, verify)
+        report, expected = _render(version, genesis, embedded, record, proof)
     except (Untrusted, Unprovable) as error:
         raise ResultPageError(f"the proof in {path} is invalid: {error}. Do not trust this result") from error
-    except (AnalyticsError, *MALFORMED) as error:
+    except (AnalyticsError, *format1.MALFORMED) as error:
         raise ResultPageError(f"{path} proves records that this Lepton cannot show as a result: {error}") from error
     RESULT.require_unchanged(path, content, expected)
     certified = embedded.excerpt.path.target
@@ -131,25 +136,35 @@ def verify_page(path: Path, genesis: Genesis, verify: Verifier = crypto.verify) 
     )
 
 
-def _render(genesis: Genesis, embedded: Embedded, proof: str, verify: Verifier) -> tuple[QueryRecord, Report, str]:
+def _verify_record(genesis: Genesis, embedded: Embedded, verify: Verifier) -> QueryRecord:
     _, record = verify_query(genesis, embedded.excerpt, lambda ledger: read_query(ledger, embedded.query), verify)
     if hashlib.sha256(embedded.state).digest() != record.outcome:
         raise Untrusted("the numbers are not those that the query's participants agreed on")
-    outcome = read_outcome(embedded.state)
+    return record
+
+
+def _report(version: int, record: QueryRecord, state: bytes) -> Report:
+    outcome = read_outcome(state)
     if isinstance(outcome, Withheld):
         raise AnalyticsError(f"the result was withheld. {outcome.message}")
-    # Not the daemon's parser, which accepts only the recipe versions that it can still run.
-    asked = json.loads(record.proposed.terms.recipe)["query"]
-    query: Query = TypeAdapter(Query).validate_json(json.dumps(asked))
-    sites = record.study.terms.owners
-    if outcome.result.get("sites") != list(sites):
+    if outcome.result.get("sites") != list(record.study.terms.owners):
         raise Untrusted("the result names other sites than the study's data owners")
-    report = build_report(outcome.result, Analysis(decode_plan(record.plan), query, sites), record.incomplete)
-    footer = join(_provenance(genesis, embedded, record, asked), Markup(RESULT.element(FORMAT, proof)))
-    return record, report, as_page(report, footer)
+    analysis = read_analysis(json.loads(record.plan), _asked(record))
+    return _REPORTS[version](outcome.result, analysis, record.incomplete)
 
 
-def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord, asked: object) -> Markup:
+def _asked(record: QueryRecord) -> object:
+    # Not the daemon's parser, which accepts only the recipe versions that it can still run.
+    return json.loads(record.proposed.terms.recipe)["query"]
+
+
+def _render(version: int, genesis: Genesis, embedded: Embedded, record: QueryRecord, proof: str) -> tuple[Report, str]:
+    report = _report(version, record, embedded.state)
+    footer = join(_provenance(genesis, embedded, record), Markup(RESULT.element(version, proof)))
+    return report, as_page(report, footer)
+
+
+def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord) -> Markup:
     study, certified = record.study, embedded.excerpt.path.target
     signers = ", ".join(signed.org for signed in certified.certificate.signatures)
     return join(
@@ -158,7 +173,7 @@ def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord, asked
             ("Study", study.terms.name),
             ("Purpose", study.terms.purpose),
             *([("Study ended", study.reason)] if study.reason else []),
-            ("Query", tag("code", json.dumps(asked, ensure_ascii=False))),
+            ("Query", tag("code", json.dumps(_asked(record), ensure_ascii=False))),
             ("Asked", f"by {record.proposed.proposer}, {moment(record.proposed.time_ms)}"),
             ("Queries in the study", f"{study.asked:,}"),
             ("Sums", "masked" if record.is_masked else "not masked"),

@@ -11,8 +11,8 @@ from openpyxl.styles import Alignment, Border, Font, Side
 from openpyxl.utils import get_column_letter
 from openpyxl.worksheet.worksheet import Worksheet
 
-from node.analytics.reports.render.labels import columns, visible, wrap
-from node.analytics.reports.report import Cell, Report, Table
+from node.analytics.reports.format1.render.labels import columns, visible, wrap
+from node.analytics.reports.format1.report import Cell, Report, Table
 
 WIDTH_MIN: Final = 10
 WIDTH_MAX: Final = 50

@@ -18,8 +18,8 @@ from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.queries.rules import exclusion
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.reports.build import build_report
+from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import as_text, render
-from node.analytics.reports.report import Report
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier

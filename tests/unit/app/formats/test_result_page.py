@@ -1,19 +1,24 @@
 """A saved result shows what the ledger records, and fails verification if anything about it changes."""
 
+import ast
 import base64
+import hashlib
 import math
 import re
 import zlib
 from dataclasses import replace
+from pathlib import Path
 from typing import get_args
 
 import pytest
 from scipy import special
 
+from node.analytics import reports
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports import crosstab, km
+from node.analytics.reports.format1 import crosstab, km
+from node.analytics.reports.format1.inputs import read_analysis
+from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import save
-from node.analytics.reports.report import Report
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.query import Kind
 from node.analytics.spec.survival import KaplanMeier
@@ -30,6 +35,10 @@ from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, StudyStory, fina
 
 PAGES = sorted(RECORDED.glob("*/*.html"))
 PROOF = re.compile(r'(?<=data-format="1">)[^<]*')
+FROZEN = {
+    "format1/**/*.py": "054e5e49bad27df513efb0eac018b538172f0188eaa9158acd4f6f2ca2cc92fe",
+    "format2.py": "f809a9b95b783b256cf823ef2136e848f31abdf2c53c7e78f45b990ed7c91f7b",
+}
 QUERY = KaplanMeier(time="days", event="died", by="sex")
 
 
@@ -111,8 +120,8 @@ def test_an_edit_of_the_embedded_plan_or_query_fails(page, verify, old, new):
 def test_another_network_a_newer_format_and_a_truncated_page_are_rejected(page, verify):
     with pytest.raises(ResultPageError, match="from another network"):
         verify(page, Founding(["a", "b"]).genesis)
-    with pytest.raises(ResultPageError, match=r"format 2.*upgrade Lepton"):
-        verify(page.replace('data-format="1"', 'data-format="2"'))
+    with pytest.raises(ResultPageError, match=rf"format {FORMAT + 1}.*upgrade Lepton"):
+        verify(page.replace('data-format="1"', f'data-format="{FORMAT + 1}"'))
     with pytest.raises(ResultPageError, match="no intact proof"):
         verify(page[:-200])
 
@@ -156,7 +165,37 @@ def test_recorded_pages_verify_forever(path):
 
 
 def test_every_kind_of_query_has_a_recorded_page():
-    assert {path.stem.partition("-")[0] for path in PAGES if path.parent.name == str(FORMAT)} == set(get_args(Kind))
+    assert {path.stem.partition("-")[0] for path in PAGES if path.parent.name == "1"} == set(get_args(Kind))
+
+
+def test_every_format_has_recorded_pages():
+    formats = {int(re.search(r'data-format="(\d+)"', path.read_text())[1]) for path in PAGES}
+
+    assert formats == set(range(1, FORMAT + 1))
+
+
+def test_only_format_1_leaves_a_column_unquoted_in_a_command():
+    old, new = (verify_recorded(RECORDED / name / "km-beyond-grid.html").result for name in ("1-unusual", "2"))
+
+    assert "--time-grid days; $(id)=FROM:TO:STEP" in " ".join(old["warnings"])
+    assert "--time-grid 'days; $(id)=FROM:TO:STEP'" in " ".join(new["warnings"])
+
+
+def test_a_page_is_not_rendered_from_a_query_with_an_unknown_field():
+    with pytest.raises(ValueError, match="weights"):
+        read_analysis({"columns": {}, "cohorts": {"all": {}}}, {"kind": "count", "weights": "age"})
+
+
+@pytest.mark.parametrize("pattern", FROZEN)
+def test_frozen_formats_are_unchanged_and_import_only_frozen_code(pattern):
+    """If this fails, undo the edit and add a format: see `node.app.formats.result_page`."""
+    paths = sorted(Path(reports.__file__).parent.glob(pattern))
+    sources = [path.read_text(encoding="utf-8") for path in paths]
+    nodes = [node for source in sources for node in ast.walk(ast.parse(source))]
+    modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module.startswith("node")}
+
+    assert {name for name in modules if ".reports.format" not in name} <= {"node.analytics.errors"}
+    assert hashlib.sha256("".join(sources).encode()).hexdigest() == FROZEN[pattern]
 
 
 @pytest.mark.slow

@@ -3,8 +3,8 @@
 import html
 from typing import Final
 
-from node.analytics.reports.numbers import stable
-from node.analytics.reports.render.labels import visible
+from node.analytics.reports.format1.numbers import stable
+from node.analytics.reports.format1.render.labels import visible
 
 _INLINE: Final = frozenset(("td", "th", "bdi", "code", "span", "strong", "dt", "tspan"))
 

@@ -6,11 +6,10 @@ from typing import Any, Final
 import numpy as np
 from scipy.special import chdtrc
 
-from node.analytics.reports.descriptive import collapse, count_or_hidden, hidden_note, merged_note
-from node.analytics.reports.numbers import count_cell, number, p_value, text_cell
-from node.analytics.reports.report import Report, Table
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.descriptive import collapse, count_or_hidden, hidden_note, merged_note
+from node.analytics.reports.format1.inputs import Analysis, Result
+from node.analytics.reports.format1.numbers import count_cell, number, p_value, text_cell
+from node.analytics.reports.format1.report import Report, Table
 
 EXPECTED_MIN: Final = 5
 _FISHER_TERMS_MAX: Final = 2_000_000

@@ -4,14 +4,12 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from node.analytics.data.choices import option
-from node.analytics.reports.descriptive import HIDDEN, collapse, count_or_hidden, hidden_note, merged_note
-from node.analytics.reports.numbers import BLANK, MISSING, count_cell, fixed, number, percent, plain, text_cell
-from node.analytics.reports.report import Cell, Report, Table
-from node.analytics.reports.smd import categorical_smd, numeric_smd
-from node.analytics.spec.plan import SITE
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.descriptive import HIDDEN, collapse, count_or_hidden, hidden_note, merged_note
+from node.analytics.reports.format1.inputs import SITE, Analysis, Result
+from node.analytics.reports.format1.numbers import BLANK, MISSING, count_cell, fixed, number, percent, plain, text_cell
+from node.analytics.reports.format1.remedies import option
+from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.format1.smd import categorical_smd, numeric_smd
 
 Entry = dict[str, Any]
 Row = tuple[Cell, ...]
@@ -82,7 +80,7 @@ def _rows(variable: Entry, analysis: Analysis) -> Iterator[Row]:
     if variable["type"] == "numeric":
         digits = _digits(variable["overall"])
         yield row(f"{name}, mean (SD)", lambda entry: _mean(entry, digits), smd)
-        is_exact = analysis.numeric(name).resolution is not None
+        is_exact = analysis.plan.columns[name].resolution is not None
         yield row("  median [Q1, Q3]", lambda entry: _median(entry, plain if is_exact else lambda x: number(x, digits)))
     else:
         yield (text_cell(f"{name}, n (%)"), *(BLANK for _ in entries), smd)

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise, zip_longest
 from typing import Final, NamedTuple
 
-from node.analytics.reports.numbers import count_cell, number, plain
-from node.analytics.reports.render.axes import (
+from node.analytics.reports.format1.numbers import count_cell, number, plain
+from node.analytics.reports.format1.render.axes import (
     Axis,
     horizontal,
     is_drawable,
@@ -14,7 +14,7 @@ from node.analytics.reports.render.axes import (
     vertical,
     vertical_room,
 )
-from node.analytics.reports.render.drawing import (
+from node.analytics.reports.format1.render.drawing import (
     KEY_WIDTH,
     LINE,
     MARGIN,
@@ -32,8 +32,8 @@ from node.analytics.reports.render.drawing import (
     width_of,
     wrapped,
 )
-from node.analytics.reports.render.markup import Markup, join, tag
-from node.analytics.reports.report import Curves, Series
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.report import Curves, Series
 
 PLOT_WIDTH: Final = 520
 PLOT_HEIGHT: Final = 300

@@ -9,13 +9,10 @@ from typing import Any, Final
 import numpy as np
 from scipy.special import chdtrc
 
-from node.analytics.queries.km import time_grid
-from node.analytics.queries.survival import at_risk, median_span, product_limit
-from node.analytics.reports.numbers import count_cell, fixed, number, p_value, plain, text_cell
-from node.analytics.reports.report import Cell, Curves, Report, Series, Table
-from node.analytics.spec.plan import SITE
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import SITE, Analysis, Result
+from node.analytics.reports.format1.numbers import count_cell, fixed, number, p_value, plain, text_cell
+from node.analytics.reports.format1.report import Cell, Curves, Report, Series, Table
+from node.analytics.reports.format1.survival import at_risk, median_span, product_limit
 
 Z_95: Final = 1.959963984540054
 TICKS_MAX: Final = 7
@@ -75,7 +72,8 @@ def report(result: Result, analysis: Analysis) -> Report:
     curves = [_Curve(group["level"] or "all", group, _steps(group)) for group in result["groups"]]
     heading, test = result["by"] or "group", result["log_rank"]
     end = max(curve.steps[-1].time for curve in curves)
-    ticks, grid = _ticks(end), time_grid(analysis, result["time"])
+    ticks = _ticks(end)
+    grid = (0.0, *(time for time in analysis.plan.columns[result["time"]].time_grid if time > 0))
     gaps = [later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0]
     spacing = " to ".join(dict.fromkeys(map(plain, (min(gaps), max(gaps))))) if result["is_rounded"] else ""
     facts = [("Event", f"{result['event']} = {result['event_level']}; other rows are censored")]

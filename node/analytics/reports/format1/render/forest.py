@@ -4,9 +4,9 @@ import math
 from statistics import median_low
 from typing import Final
 
-from node.analytics.reports.numbers import number, stable, with_interval
-from node.analytics.reports.render.axes import Axis, horizontal, is_drawable, ratio_ticks, round_ticks
-from node.analytics.reports.render.drawing import (
+from node.analytics.reports.format1.numbers import number, stable, with_interval
+from node.analytics.reports.format1.render.axes import Axis, horizontal, is_drawable, ratio_ticks, round_ticks
+from node.analytics.reports.format1.render.drawing import (
     INK,
     LINE,
     MARGIN,
@@ -19,8 +19,8 @@ from node.analytics.reports.render.drawing import (
     width_of,
     wrapped,
 )
-from node.analytics.reports.render.markup import Markup, join, tag
-from node.analytics.reports.report import Estimate, Forest
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.report import Estimate, Forest
 
 LABEL_WIDTH_MAX: Final = 260
 PLOT_WIDTH: Final = 300

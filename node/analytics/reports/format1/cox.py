@@ -2,13 +2,10 @@
 
 from scipy import special
 
-from node.analytics.reports.numbers import fixed, p_value
-from node.analytics.reports.regression import Style, describe_event, finite, model_report
-from node.analytics.reports.report import Report
-from node.analytics.spec.plan import SITE
-from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import SITE, Analysis, Cox, Result
+from node.analytics.reports.format1.numbers import fixed, p_value
+from node.analytics.reports.format1.regression import Style, describe_event, finite, model_report
+from node.analytics.reports.format1.report import Report
 
 _STYLE = Style(
     "Cox regression", "Hazard ratio", "A group has no events, or a term predicts their order (monotone likelihood)."

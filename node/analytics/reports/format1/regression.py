@@ -6,12 +6,10 @@ from typing import Any, Final
 
 from scipy import special
 
-from node.analytics.reports.numbers import estimate_cells, number_cell, p_cell, text_cell
-from node.analytics.reports.report import Estimate, Forest, Report, Table
-from node.analytics.spec.formula.levels import declared_levels, event_code, is_factor, level_labels
-from node.analytics.spec.plan import Plan
-from node.analytics.spec.regression import Cox, Glm, quote
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import Cox, Glm, Plan, Result, quote
+from node.analytics.reports.format1.levels import declared_levels, event_code, is_factor, level_labels
+from node.analytics.reports.format1.numbers import estimate_cells, number_cell, p_cell, text_cell
+from node.analytics.reports.format1.report import Estimate, Forest, Report, Table
 
 _UPPER_QUANTILE: Final = 0.975
 _INTERCEPT: Final = "(Intercept)"

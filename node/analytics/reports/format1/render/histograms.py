@@ -5,8 +5,8 @@ from itertools import pairwise
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from node.analytics.reports.numbers import plain, stable
-from node.analytics.reports.render.axes import (
+from node.analytics.reports.format1.numbers import plain, stable
+from node.analytics.reports.format1.render.axes import (
     SPAN_MIN,
     Axis,
     horizontal,
@@ -15,7 +15,7 @@ from node.analytics.reports.render.axes import (
     vertical,
     vertical_room,
 )
-from node.analytics.reports.render.drawing import (
+from node.analytics.reports.format1.render.drawing import (
     LINE,
     MARGIN,
     MUTED,
@@ -26,8 +26,8 @@ from node.analytics.reports.render.drawing import (
     width_of,
     wrapped,
 )
-from node.analytics.reports.render.markup import Markup, join, tag
-from node.analytics.reports.report import Bars, Histograms
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.report import Bars, Histograms
 
 PLOT_WIDTH: Final = 560
 OPEN_SHARE_MIN: Final = 1 / 15

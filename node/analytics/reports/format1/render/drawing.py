@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
 
-from node.analytics.reports.render.labels import ems, visible, wrap
-from node.analytics.reports.render.markup import Markup, coordinate, join, tag
+from node.analytics.reports.format1.render.labels import ems, visible, wrap
+from node.analytics.reports.format1.render.markup import Markup, coordinate, join, tag
 
 FONT: Final = 12
 LINE: Final = 15

@@ -2,10 +2,9 @@
 
 from typing import Final
 
-from node.analytics.errors import Rule
-from node.analytics.reports.numbers import count_cell
-from node.analytics.reports.report import Cell
-from node.analytics.spec.query import Analysis
+from node.analytics.reports.format1.inputs import Analysis
+from node.analytics.reports.format1.numbers import count_cell
+from node.analytics.reports.format1.report import Cell
 
 HIDDEN: Final = Cell(None, "*")
 
@@ -18,14 +17,14 @@ def count_or_hidden(count: int | None) -> Cell:
 def hidden_note(analysis: Analysis) -> str:
     """Explains the mark."""
     return (
-        f"* Suppressed by rule {Rule.CELL_SIZE}: it describes, or would reveal, fewer than {analysis.k} rows in total "
+        f"* Suppressed by rule cell-size: it describes, or would reveal, fewer than {analysis.k} rows in total "
         "or at an identifiable site. Use a larger cohort or fewer groups."
     )
 
 
 def merged_note(analysis: Analysis, what: str) -> str:
     """Says that `what`, a plural, were merged."""
-    return f"{what} were merged by rule {Rule.CELL_SIZE}, so that each has at least {analysis.k} rows."
+    return f"{what} were merged by rule cell-size, so that each has at least {analysis.k} rows."
 
 
 def collapse(counts: list[list[int | None]], column_totals: list[int]) -> list[list[int]]:

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from node.analytics.reports.render.markup import Markup, join, tag
-from node.analytics.reports.render.svg import inline_svg
-from node.analytics.reports.report import Report, Table
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.render.svg import inline_svg
+from node.analytics.reports.format1.report import Report, Table
 
 STYLE: Final = """
 .lepton-report h2{margin:22px 0 4px;font-size:1.1em}

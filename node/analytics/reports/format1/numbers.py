@@ -7,7 +7,7 @@ So every number is first rounded to `STABLE_DIGITS`. Otherwise a p-value of 1/16
 import math
 from typing import Final
 
-from node.analytics.reports.report import Cell
+from node.analytics.reports.format1.report import Cell
 
 MISSING: Final = "NA"
 BLANK: Final = Cell(None, "")

@@ -2,11 +2,10 @@
 
 from itertools import pairwise
 
-from node.analytics.reports.descriptive import merged_note
-from node.analytics.reports.numbers import count_cell, plain, text_cell
-from node.analytics.reports.report import Bars, Histograms, Report, Table
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.descriptive import merged_note
+from node.analytics.reports.format1.inputs import Analysis, Result
+from node.analytics.reports.format1.numbers import count_cell, plain, text_cell
+from node.analytics.reports.format1.report import Bars, Histograms, Report, Table
 
 
 def report(result: Result, analysis: Analysis) -> Report:

@@ -1,8 +1,7 @@
 """The report of a count."""
 
-from node.analytics.reports.report import Cell, Report, Table
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import Analysis, Result
+from node.analytics.reports.format1.report import Cell, Report, Table
 
 
 def report(result: Result, analysis: Analysis) -> Report:

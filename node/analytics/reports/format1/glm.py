@@ -2,13 +2,11 @@
 
 import math
 
-from node.analytics.reports.numbers import fixed, number
-from node.analytics.reports.regression import Style, describe_event, finite, model_report
-from node.analytics.reports.report import Report
-from node.analytics.spec.formula.levels import declared_levels, has_event, level_numbers
-from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Glm, comparison
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import Analysis, Glm, Result, comparison
+from node.analytics.reports.format1.levels import declared_levels, has_event, level_numbers
+from node.analytics.reports.format1.numbers import fixed, number
+from node.analytics.reports.format1.regression import Style, describe_event, finite, model_report
+from node.analytics.reports.format1.report import Report
 
 _EXACT = 1e-20
 _OVERDISPERSED = 2

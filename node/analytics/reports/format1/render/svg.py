@@ -3,8 +3,8 @@
 from itertools import accumulate
 from typing import Final, assert_never
 
-from node.analytics.reports.render.curves import draw_calibration, draw_survival
-from node.analytics.reports.render.drawing import (
+from node.analytics.reports.format1.render.curves import draw_calibration, draw_survival
+from node.analytics.reports.format1.render.drawing import (
     FONT,
     INK,
     LINE,
@@ -16,10 +16,10 @@ from node.analytics.reports.render.drawing import (
     width_of,
     wrapped,
 )
-from node.analytics.reports.render.forest import draw_forest
-from node.analytics.reports.render.histograms import draw_histograms
-from node.analytics.reports.render.markup import Markup, coordinate, join, tag
-from node.analytics.reports.report import Curves, Forest, Histograms, Report, Table
+from node.analytics.reports.format1.render.forest import draw_forest
+from node.analytics.reports.format1.render.histograms import draw_histograms
+from node.analytics.reports.format1.render.markup import Markup, coordinate, join, tag
+from node.analytics.reports.format1.report import Curves, Forest, Histograms, Report, Table
 
 WIDTH_MIN: Final = 420
 COLUMN_WIDTH_MAX: Final = 240

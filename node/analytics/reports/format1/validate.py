@@ -3,11 +3,10 @@
 import math
 from typing import Final
 
-from node.analytics.reports.km import Z_95
-from node.analytics.reports.numbers import BLANK, count_cell, fixed, number, number_cell, text_cell
-from node.analytics.reports.report import Cell, Curves, Report, Series, Table
-from node.analytics.spec.query import Analysis
-from node.analytics.sums.procedure import Result
+from node.analytics.reports.format1.inputs import Analysis, Result
+from node.analytics.reports.format1.km import Z_95
+from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number, number_cell, text_cell
+from node.analytics.reports.format1.report import Cell, Curves, Report, Series, Table
 
 FEW_ROWS: Final = 30
 _HEADER: Final = ("metric", "estimate", "95% CI low", "95% CI high")

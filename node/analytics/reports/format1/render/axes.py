@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, TypeGuard
 
-from node.analytics.reports.numbers import plain, stable
-from node.analytics.reports.render.drawing import GRID, LINE, line, paragraph, text, width_of, wrapped
-from node.analytics.reports.render.markup import Markup, coordinate, join, tag
+from node.analytics.reports.format1.numbers import plain, stable
+from node.analytics.reports.format1.render.drawing import GRID, LINE, line, paragraph, text, width_of, wrapped
+from node.analytics.reports.format1.render.markup import Markup, coordinate, join, tag
 
 VALUE_MAX: Final = 1e100
 SPAN_MIN: Final = 1e-100

@@ -1,0 +1,1 @@
+"""Turns a report into HTML and SVG. Names that users chose stay text."""
