@@ -19,6 +19,7 @@ class Rule(enum.StrEnum):
     PARAMETERS = "parameters-per-row"
     WEIGHTS = "effective-rows"
     DOMAIN = "invalid-values"
+    CONTRIBUTORS = "contributors"
 
 
 class Blocked(AnalyticsError):

@@ -13,7 +13,7 @@ from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.errors import Rule
 from node.analytics.reports.build import build_report
 from node.analytics.spec.plan import Plan, parse_plan
-from node.analytics.spec.query import Analysis, Query
+from node.analytics.spec.query import Analysis, Query, version_for
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, QueryBlocked, QueryFailed
 from node.api.queries import Queries
@@ -124,7 +124,9 @@ class Stats(Queries):
         return details
 
     async def _ask(self, study: Study, plan: Plan, query: Query) -> StatsResult:
-        call = ask(parse_digest(study["id"], "study"), Analysis(plan, query, tuple(sorted(study["sites"]))))
+        version = version_for((await self._session.client.status())["protocol"])
+        analysis = Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
+        call = ask(parse_digest(study["id"], "study"), analysis)
         id_ = (await self._session.submit(studies.CONTRACT, "ask", call)).id
         if query.kind not in study["kinds"]:
             self._session.say(

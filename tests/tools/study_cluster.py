@@ -8,10 +8,11 @@ import numpy as np
 
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import encode_plan, parse_plan
-from node.analytics.spec.query import Analysis
+from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.base.codec import encode
 from node.engine.exchange.requests import ask_for
+from node.ledger import protocol
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.operator import StudyOptions
@@ -129,9 +130,10 @@ class Studies:
             await self.approve(org)
         return self.id
 
-    async def ask(self, query=COUNT, study=None, **changes):
+    async def ask(self, query=COUNT, study=None, version=None, **changes):
         plan, owners = self.plans[study or self.id]
-        payload = replace(ask(study or self.id, Analysis(plan, query, owners)), **changes)
+        version = version or version_for(protocol.in_force(self.cluster[self.analyst].up.store.state))
+        payload = replace(ask(study or self.id, Analysis(plan, query, owners, version=version)), **changes)
         return await self.submit(self.analyst, studies.CONTRACT, "ask", payload)
 
     async def ended(self, query):

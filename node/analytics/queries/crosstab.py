@@ -1,7 +1,7 @@
 """A contingency table of two categorical columns."""
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
-from node.analytics.queries.rules import cell_counts
+from node.analytics.queries.rules import cell_counts, check_merging
 from node.analytics.queries.tables import SUMS_MAX, TableSpec, sum_tables, table_sizes, unit_name
 from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.plan import SITE
@@ -35,8 +35,12 @@ class CrosstabProcedure(Procedure):
     def sums_max(self) -> int:
         return SUMS_MAX
 
+    @property
+    def groups_max(self) -> int:
+        return self._spec.size
+
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
-        """A site's small cells are hidden, so they need no veto."""
+        check_merging(self.analysis, [self._spec.count(frame)])
 
     def steps(self) -> Steps[Result]:
         row, column = self._factors

@@ -1,14 +1,23 @@
 """The counts between a numeric column's cut points."""
 
-import shlex
-
 import numpy as np
 
+from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, InconsistentSumsError
-from node.analytics.queries.suppression import Counts, Flags, add_up, choose_merged, choose_removed_edges, units
+from node.analytics.queries.rules import check_merging
+from node.analytics.queries.suppression import (
+    Counts,
+    Flags,
+    add_up,
+    choose_merged,
+    choose_removed_edges,
+    edges_beside_small_bins,
+    units,
+)
 from node.analytics.queries.tables import CELLS_MAX, unit_name
 from node.analytics.spec.descriptive import Histogram
 from node.analytics.spec.query import Analysis
+from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts
 
@@ -25,8 +34,8 @@ class HistogramProcedure(Procedure):
         self._query = query = analysis.query
         self._cuts = analysis.numeric(query.column).cuts
         if not self._cuts:
-            example = shlex.quote(f"{query.column}=FROM:TO:STEP")
-            raise AnalyticsError(f"Column {query.column} has no cut points. Run: lepton study amend --cuts {example}")
+            example = option("--cuts", query.column, "FROM:TO:STEP")
+            raise AnalyticsError(f"Column {query.column} has no cut points. Run: lepton study amend {example}")
         self._groups = ("all",) if query.by is None else analysis.levels(query.by)
         self._cells = (len(self._cuts) + 1) * len(self._groups)
         if self._cells > CELLS_MAX:
@@ -40,20 +49,28 @@ class HistogramProcedure(Procedure):
     def sums_max(self) -> int:
         return 2
 
+    @property
+    def groups_max(self) -> int:
+        return self._cells
+
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
-        """A site's small bins are merged, so they need no veto."""
+        check_merging(self.analysis, [self._count(frame)])
 
     def steps(self) -> Steps[Result]:
+        cells = np.zeros((len(self._cuts) + 1, len(self._groups)), np.int64)
         if self.own_cells:
             merges = yield from self._unite_merges()
-            shape = self._merge(np.zeros((len(self._cuts) + 1, len(self._groups)), np.int64), merges).shape
-            flat = yield from counts(shape[0] * shape[1], lambda frame: self._merge(self._count(frame), merges).ravel())
-            table = flat.reshape(shape)
         else:
-            flat = yield from counts(self._cells, lambda frame: self._count(frame).ravel())
-            cells = flat.reshape(-1, len(self._groups))
+            cells = (yield from counts(self._cells, lambda frame: self._count(frame).ravel())).reshape(cells.shape)
             merges = self._choose_merges(cells)
-            table = self._merge(cells, merges)
+
+        def printed(frame: Frame) -> Counts:
+            return self._merge(self._count(frame), merges).ravel()
+
+        table = self._merge(cells, merges)
+        yield from self.require_sites(table.size, printed)
+        if self.own_cells:
+            table = (yield from counts(table.size, printed)).reshape(table.shape)
         if not table.any():
             raise InconsistentSumsError
         merged_groups, removed = np.split(merges, [len(self._groups)])
@@ -88,9 +105,14 @@ class HistogramProcedure(Procedure):
 
     def _choose_merges(self, cells: Counts) -> Flags:
         """A flag for each merged group, and then for each removed cut point."""
-        groups = choose_merged(cells.sum(axis=0), self.analysis.k)
+        analysis = self.analysis
+        groups = choose_merged(cells.sum(axis=0), analysis.k, by_order=analysis.merges_by_order)
         table = add_up(cells, [[at] for at in range(len(cells))], units(groups))
-        return np.concatenate([groups, choose_removed_edges(table, self.analysis.k)])
+        removed = choose_removed_edges(table, analysis.k)
+        # These owners could also publish the histogram under the pooled rules, whose bins must not be split.
+        if analysis.merges_by_order and self.sites_are_exposed and len(analysis.sites) >= MASKING_SITES_MIN:
+            removed |= edges_beside_small_bins(table, analysis.k)
+        return np.concatenate([groups, removed])
 
     def _merge(self, cells: Counts, merges: Flags) -> Counts:
         groups, removed = np.split(merges, [len(self._groups)])

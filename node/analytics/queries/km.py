@@ -14,8 +14,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
-from node.analytics.queries.rules import cell_counts, exclusion, is_small
+from node.analytics.queries.rules import cell_counts, exclusion, in_condition, is_small
 from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.spec.plan import SITE
@@ -40,7 +41,7 @@ def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
         choice = f"Choose from: {', '.join(times)}. Or give" if times else "Give"
         raise AnalyticsError(
             f"Column {column} is not a survival time. {choice} it a grid: "
-            f"lepton study amend --time-grid {column}=FROM:TO:STEP"
+            f"lepton study amend {option('--time-grid', column, 'FROM:TO:STEP')}"
         )
     return (0.0, *(time for time in grid if time > 0))
 
@@ -78,6 +79,10 @@ class KaplanMeierProcedure(Procedure):
         return 3
 
     @property
+    def groups_max(self) -> int:
+        return 0 if self._query.by is None else len(self._groups)
+
+    @property
     def _cells(self) -> int:
         return 2 * len(self._groups) * (len(self._grid) + 1)
 
@@ -86,7 +91,7 @@ class KaplanMeierProcedure(Procedure):
         if negative := np.count_nonzero(frame.numbers[time] < 0):
             own = (
                 f"There are negative times in column {time}, in {negative:,} of {frame.rows:,} rows. Correct or remove "
-                f"those rows, or declare a code with --missing {time}=CODE."
+                f"those rows, or declare a code with {option('--missing', time, 'CODE')}."
             )
             raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN) if self.analysis.is_protected else own)
         if own_cells:
@@ -102,10 +107,15 @@ class KaplanMeierProcedure(Procedure):
     def explain_veto(self, rule: str) -> str:
         query, k = self._query, self.analysis.k
         if rule == Rule.DOMAIN:
+            missing = option("--missing", query.time, "CODE")
+            where = option("--where", f"{in_condition(query.time)} >= 0")
+            if self.analysis.version == 1:
+                # The owners must agree on these bytes. Daemons show the quoted commands instead.
+                missing, where = f"--missing {query.time}=CODE", f"--where '{query.time} >= 0'"
             return (
                 f"A site has negative times in column {query.time}. If they are codes for a missing value, run "
-                f"`lepton study amend --missing {query.time}=CODE`. Otherwise correct them, or exclude them with "
-                f"`lepton study amend --cohort NAME --where '{query.time} >= 0'`."
+                f"`lepton study amend {missing}`. Otherwise correct them, or exclude them with "
+                f"`lepton study amend --cohort NAME {where}`."
             )
         if rule != Rule.CELL_SIZE:
             return ""
@@ -127,6 +137,7 @@ class KaplanMeierProcedure(Procedure):
 
     def steps(self) -> Steps[Result]:
         groups = len(self._groups)
+        yield from self.require_sites(self.groups_max, lambda frame: self._status_counts(frame).sum(1))
         first = yield Sum(self.sizes[0], lambda frame: (self._summed_statuses(frame).ravel(), ()), self._status_flags)
         statuses = first.counts.reshape(groups, -1)
         self._require_events(statuses)

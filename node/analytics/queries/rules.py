@@ -2,7 +2,7 @@
 
 import math
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -22,6 +22,13 @@ def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
     """Raise `Blocked` if a cell is small. `what` starts the message, and `remedy` is a sentence."""
     if is_small(counts, k).any():
         raise Blocked(Rule.CELL_SIZE, f"{what} has a cell with fewer than {k} rows. {remedy}")
+
+
+def check_merging(analysis: Analysis, tables: Iterable[ArrayLike]) -> None:
+    """Veto a site's small cells if an earlier result may have hidden them behind other partners."""
+    if analysis.safeguards.vetoes_small_cells:
+        for table in tables:
+            require_cells(table, analysis.k, "A table", "Exclude its rare levels with a cohort.")
 
 
 def exclusion(analysis: Analysis, column: str, levels: Sequence[str]) -> str:

@@ -3,8 +3,13 @@
 The margins count as known, since another query returns them. So a table is always a coarsening of its margins' own
 tables. Each choice is a set of flags, and raising more flags never exposes a cell. So sites can each choose for their
 own rows, and use the union.
+
+Two results that hide a small cell behind different partners reveal it. So with `by_order`, the partners are the levels
+from the last one with k rows to the end. A larger k, or a site's own rows, can only extend that run, so stricter rules
+merge a superset of the levels. Without `by_order`, as in query version 1, the partner is the smallest level.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -50,15 +55,19 @@ class Pattern:
         return np.outer(rows, columns)
 
 
-def choose_merged(totals: Counts, k: int, merged: Flags | None = None) -> Flags:
-    """The levels to merge: those in `merged`, the small ones, and the next smallest if their sum is still small."""
+def choose_merged(totals: Counts, k: int, merged: Flags | None = None, *, by_order: bool = True) -> Flags:
+    """The levels to merge: those in `merged`, the small ones, and their partners."""
     merged = is_small(totals, k) if merged is None else merged | is_small(totals, k)
-    if is_small(totals[merged].sum(), k):
+    if by_order and is_small(totals, k).any():
+        merged[np.flatnonzero(totals >= k).max(initial=0) :] = True
+    elif is_small(totals[merged].sum(), k):
         merged |= _smallest(totals, ~merged)
     return merged
 
 
-def choose_pattern(cells: Counts, merged_rows: Flags, merged_columns: Flags, total: int, k: int) -> Pattern:
+def choose_pattern(
+    cells: Counts, merged_rows: Flags, merged_columns: Flags, total: int, k: int, *, by_order: bool = True
+) -> Pattern:
     """Hide a block that contains all small cells, and in which no row or column has a small sum.
 
     Given those sums, each small cell could also be k or more (the Fréchet bounds). The transposed table gets the same
@@ -67,8 +76,12 @@ def choose_pattern(cells: Counts, merged_rows: Flags, merged_columns: Flags, tot
     table = add_up(cells, units(merged_rows), units(merged_columns))
     small = is_small(table, k)
     rows, columns = small.sum(axis=1) > 0, small.sum(axis=0) > 0
+    if by_order:
+        rows, columns = (np.array([choose_merged(line, k) for line in lines]).any(axis=0) for lines in (table.T, table))
+    choose = _last if by_order else _smallest
     while True:
-        more_rows, more_columns = _complement(table.T, columns, rows, k), _complement(table, rows, columns, k)
+        more_rows = _complement(table.T, columns, rows, k, choose)
+        more_columns = _complement(table, rows, columns, k, choose)
         if not more_rows.any() and not more_columns.any():
             break
         rows, columns = rows | more_rows, columns | more_columns
@@ -82,6 +95,20 @@ def choose_removed_edges(cells: Counts, k: int) -> Flags:
     for table in cells.sum(axis=1, keepdims=True), cells:
         kept = np.flatnonzero(~removed)
         removed[kept] = _merge_bins(np.add.reduceat(table, [0, *(kept + 1)]), k)
+    return removed
+
+
+def edges_beside_small_bins(cells: Counts, k: int) -> Flags:
+    """The edges from each small bin to the next with k rows, or else to the last such bin.
+
+    They include those that `choose_removed_edges` removes because of these rows, whatever other sites add to them.
+    """
+    removed = np.zeros(len(cells) - 1, np.bool_)
+    for bins in cells.T:
+        large = np.flatnonzero(bins >= k)
+        for at in np.flatnonzero(is_small(bins, k)):
+            later = large[large > at]
+            removed[slice(at, later[0]) if later.size else slice(large.max(initial=0), None)] = True
     return removed
 
 
@@ -105,12 +132,17 @@ def _smallest(counts: Counts, eligible: Flags) -> Flags:
     return chosen
 
 
-def _complement(table: Counts, rows: Flags, columns: Flags, k: int) -> Flags:
+def _last(counts: Counts, eligible: Flags) -> Flags:
+    """A flag for the last eligible count above zero, if there is one."""
+    return np.asarray(np.arange(counts.size) == np.flatnonzero(eligible & (counts > 0)).max(initial=-1))
+
+
+def _complement(table: Counts, rows: Flags, columns: Flags, k: int, choose: Callable[[Counts, Flags], Flags]) -> Flags:
     """One more column for the block, if one of its rows has a small sum, or only one cell that isn't empty."""
     block = table[:, columns]
     short = rows & (is_small(block.sum(axis=1), k) | (np.count_nonzero(block, axis=1) == 1))
     helped = (table[short] > 0).sum(axis=0) * ~columns
-    return _smallest(table[short].sum(axis=0), ~columns & (helped == helped.max()))
+    return choose(table[short].sum(axis=0), ~columns & (helped == helped.max()))
 
 
 def _spread(flags: Flags, merged: Flags) -> Flags:

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries import summaries, tables
 from node.analytics.queries.quantiles import Grid
+from node.analytics.queries.rules import check_merging
 from node.analytics.queries.summaries import SERIES_MAX, STATISTICS, Series, summarize, summary_sizes
 from node.analytics.queries.suppression import Counts
 from node.analytics.queries.tables import Released, TableSpec, sum_tables, table_sizes, unit_name
@@ -63,7 +64,12 @@ class Table1Procedure(Procedure):
     def sums_max(self) -> int:
         return tables.SUMS_MAX + (summaries.SUMS_MAX if self._numeric else 0)
 
+    @property
+    def groups_max(self) -> int:
+        return sum(spec.size for spec in self._specs)
+
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        check_merging(self.analysis, (spec.count(frame) for spec in self._specs))
         for name in self._numeric:
             if (np.abs(frame.numbers[name]) > math.sqrt(REAL_MAX / (4 * frame.rows + 1))).any():
                 raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))

@@ -27,6 +27,7 @@ from node.analytics.queries.suppression import (
     choose_pattern,
     units,
 )
+from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Size, Steps, counts, flags
 
@@ -77,11 +78,12 @@ def table_sizes(specs: Sequence[TableSpec]) -> tuple[Size, ...]:
 
 def sum_tables(procedure: Procedure, specs: Sequence[TableSpec]) -> Steps[list[Released | None]]:
     """The tables, with None for one that has fewer than k rows."""
-    k, size = procedure.analysis.k, sum(spec.size for spec in specs)
+    analysis, size, pooled = procedure.analysis, sum(spec.size for spec in specs), None
+    k = analysis.k
     if procedure.sites_are_exposed:
 
         def own_flags(frame: Frame) -> Flags:
-            own = _choose_patterns(specs, [_with_margins(spec.count(frame)) for spec in specs], k)
+            own = _choose_patterns(specs, [_with_margins(spec.count(frame)) for spec in specs], analysis)
             return np.concatenate([pattern.flags() for pattern in own])
 
         ends = np.cumsum([_flag_count(spec) for spec in specs])
@@ -89,14 +91,15 @@ def sum_tables(procedure: Procedure, specs: Sequence[TableSpec]) -> Steps[list[R
         patterns = [Pattern.from_flags(part, spec.rows, spec.columns) for part, spec in zip(parts, specs, strict=True)]
     else:
         tables = _split(specs, (yield from counts(size, lambda frame: _join([_survey(s, frame, k) for s in specs]))))
-        patterns = _choose_patterns(specs, tables, k)
+        patterns = _choose_patterns(specs, tables, analysis)
         if all(spec.site_axis is None for spec in specs):
-            return [_read(_printed(t[:-1, :-1], pattern), pattern) for t, pattern in zip(tables, patterns, strict=True)]
+            pooled = [_printed(table[:-1, :-1], pattern) for table, pattern in zip(tables, patterns, strict=True)]
 
     def printed(frame: Frame) -> Counts:
         return _join([_printed(spec.count(frame), pattern) for spec, pattern in zip(specs, patterns, strict=True)])
 
-    tables = _split(specs, (yield from counts(size, printed)))
+    yield from procedure.require_sites(size, printed)
+    tables = pooled or _split(specs, (yield from counts(size, printed)))
     return [_read(table, pattern) for table, pattern in zip(tables, patterns, strict=True)]
 
 
@@ -132,15 +135,17 @@ def _survey(spec: TableSpec, frame: Frame, k: int) -> Counts:
     return table
 
 
-def _choose_patterns(specs: Sequence[TableSpec], tables: Sequence[Counts], k: int) -> list[Pattern]:
-    patterns, groups = [], choose_merged(tables[0][-1, :-1], k)
+def _choose_patterns(specs: Sequence[TableSpec], tables: Sequence[Counts], analysis: Analysis) -> list[Pattern]:
+    k, by_order = analysis.k, analysis.merges_by_order
+    patterns, groups = [], choose_merged(tables[0][-1, :-1], k, by_order=by_order)
     for spec, table in zip(specs, tables, strict=True):
         total = int(table[-1, -1])
-        columns = choose_merged(table[-1, :-1], k, groups)
+        rows = choose_merged(table[:-1, -1], k, by_order=by_order)
+        columns = choose_merged(table[-1, :-1], k, groups, by_order=by_order)
         # A study's approvals already say which sites have missing values.
         if spec.omits_missing and spec.site_axis != 1 and is_small(tables[0][-1, -1] - total, k):
             columns[:] = True
-        patterns.append(choose_pattern(table[:-1, :-1], choose_merged(table[:-1, -1], k), columns, total, k))
+        patterns.append(choose_pattern(table[:-1, :-1], rows, columns, total, k, by_order=by_order))
     return patterns
 
 

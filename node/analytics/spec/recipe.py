@@ -3,39 +3,49 @@
 import json
 from typing import Final, Literal
 
-from pydantic import ValidationError
+from pydantic import StrictInt, ValidationError
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import Strict
-from node.analytics.spec.query import Query
+from node.analytics.spec.query import VERSIONS, Query
 from node.base.errors import describe_errors
 
 STATISTICS: Final = "statistics"
 """The name of the algorithm."""
-VERSION: Final = 1
 
 
 class _Recipe(Strict):
     algorithm: Literal["statistics"]
-    version: Literal[1]
+    version: StrictInt
     query: Query
 
 
-def encode_recipe(query: Query) -> bytes:
+def encode_recipe(query: Query, version: int = 1) -> bytes:
     """Compact JSON. It omits defaults, so that a new field leaves the encoding of older queries unchanged."""
     fields = {"kind": query.kind, **query.model_dump(mode="json", exclude_defaults=True)}
-    recipe = {"algorithm": STATISTICS, "version": VERSION, "query": fields}
+    recipe = {"algorithm": STATISTICS, "version": version, "query": fields}
     return json.dumps(recipe, sort_keys=True, separators=(",", ":")).encode()
 
 
 def decode_recipe(recipe: bytes) -> Query:
     """Parse a peer's recipe. Only the output of `encode_recipe` is valid. Raises `AnalyticsError`."""
+    return _parse(recipe).query
+
+
+def recipe_version(recipe: bytes) -> int:
+    """The query version, which fixes the rounds and the result. Raises `AnalyticsError`."""
+    return _parse(recipe).version
+
+
+def _parse(recipe: bytes) -> _Recipe:
     try:
-        query = _Recipe.model_validate_json(recipe).query
+        parsed = _Recipe.model_validate_json(recipe)
     except ValidationError as error:
         # Locations repeat the keys of the input.
         problem = "".join(char if char.isprintable() else "?" for char in describe_errors(error)[:200])
         raise AnalyticsError(f"The query is invalid, or from a newer release: {problem}.") from error
-    if encode_recipe(query) != recipe:
+    if parsed.version not in VERSIONS:
+        raise AnalyticsError("The query's version is invalid, or from a newer release. Upgrade Lepton.")
+    if encode_recipe(parsed.query, parsed.version) != recipe:
         raise AnalyticsError("The query's encoding is not canonical. Ask it with `lepton stats`.")
-    return query
+    return parsed

@@ -38,8 +38,10 @@ from node.analytics.sums.vetoes import explain_veto, find_veto
 
 MASKING_SITES_MIN: Final = 3
 """With fewer sites, one can subtract its own sums and get the other's."""
-_VETO_ROUNDS_MAX: Final = 2
-_VETO_SIZE: Final = Size(counts=1, flags=len(Rule))
+VETO_ROUNDS_MAX: Final = 2
+_VETO_RULES: Final = tuple(rule for rule in Rule if rule is not Rule.CONTRIBUTORS)
+"""The flags of a veto round. Another one needs a new query version."""
+_VETO_SIZE: Final = Size(counts=1, flags=len(_VETO_RULES))
 _ENVELOPE_COUNTS: Final = 2
 _ENVELOPE_FLAGS: Final = ("trimmed", "dropped", "uninformative")
 _INCONSISTENT: Final = Withheld(
@@ -66,7 +68,8 @@ class Computation:
         self._procedure = procedure
         self._analysis = analysis = procedure.analysis
         self._sites_are_exposed = own_cells or analysis.plan.per_site_rules or len(analysis.sites) < MASKING_SITES_MIN
-        self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(), *procedure.sizes)))
+        self._tallied = procedure.groups_max if analysis.version >= 2 else 0
+        self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(counts=self._tallied), *procedure.sizes)))
         self._replayed: tuple[Transcript, Sum | _Vetoes | Outcome] | None = None
 
     @property
@@ -77,12 +80,17 @@ class Computation:
     @property
     def rounds_max(self) -> int:
         """The query has an outcome after at most this many sums."""
-        return _VETO_ROUNDS_MAX + max(self._procedure.sums_max, 1)
+        return VETO_ROUNDS_MAX + bool(self._tallied) + max(self._procedure.sums_max, 1)
 
     @property
     def state_bytes_max(self) -> int:
         """The size of the largest state file."""
         return max(OUTCOME_BYTES_MAX, self.rounds_max * max(map(transcript_bytes, self._sizes)))
+
+    @property
+    def has_groups(self) -> bool:
+        """Whether the result describes parts of the cohort, which may have rows at fewer sites than the cohort."""
+        return self._procedure.groups_max > 0
 
     def initial(self) -> State:
         """The state before the first sum."""
@@ -145,6 +153,19 @@ class Computation:
         following = self._replay(transcript)
         return transcript if isinstance(following, Sum | _Vetoes) else following
 
+    def includes(self, state: State, total: NDArray[np.integer], own: NDArray[np.integer]) -> bool:
+        """Whether a sum can include a site's `own` words. If not, the site must leave the query.
+
+        Counts are compared only in unmasked sums, whose parts the other owner knows. Otherwise an owner could lower a
+        total, and learn a site's count from whether it leaves.
+        """
+        step = self._pending(state)
+        if total.shape != own.shape:
+            return False
+        totals, sent = (_decode(step, each.astype(np.int64)) for each in (total, own))
+        compares_counts = isinstance(step, Sum) and len(self._analysis.sites) < MASKING_SITES_MIN
+        return not ((sent.flags & ~totals.flags).any() or (compares_counts and (sent.counts > totals.counts).any()))
+
     def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
         has_rows = veto is not Rule.COHORT_SIZE if frame is None else frame.rows >= self._analysis.k
         has_rows = has_rows and not (frame is not None and self._procedure.is_uninformative(frame))
@@ -152,7 +173,7 @@ class Computation:
             veto = None
         elif veto is None and frame is not None:
             veto = find_veto(self._procedure, frame, own_cells=step.own_cells)
-        flags = words.encode_flags([rule is veto for rule in Rule], noise)
+        flags = words.encode_flags([rule is veto for rule in _VETO_RULES], noise)
         return [flags, words.encode_tally(None if veto else has_rows, noise)]
 
     def _pending(self, state: State) -> Sum | _Vetoes:
@@ -234,12 +255,14 @@ class Computation:
 
     def _sites_with_rows(self, totals: Totals) -> int:
         sites = int(totals.counts[0])
-        vetoes = [rule for rule, is_raised in zip(Rule, totals.flags, strict=True) if is_raised]
+        vetoes = [rule for rule, is_raised in zip(_VETO_RULES, totals.flags, strict=True) if is_raised]
         if vetoes or not sites:
             rule = vetoes[0] if vetoes else Rule.COHORT_SIZE
             raise Blocked(rule, explain_veto(self._procedure, rule))
         if sites > len(self._analysis.sites):
             raise InconsistentSumsError
+        if sites < self._analysis.safeguards.sites_min:
+            raise Blocked(Rule.CONTRIBUTORS, explain_veto(self._procedure, Rule.CONTRIBUTORS))
         return sites
 
 

@@ -18,6 +18,7 @@ from typing import Any, TypeAlias, TypeVar
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 
@@ -82,6 +83,22 @@ class Procedure(ABC):
     @abstractmethod
     def sums_max(self) -> int:
         """The largest number of sums that `steps` yields."""
+
+    @property
+    def groups_max(self) -> int:
+        """The most groups that `steps` passes to `require_sites`, which it may call once."""
+        return 0
+
+    def require_sites(self, size: int, rows: Callable[[Frame], ArrayLike]) -> Steps[None]:
+        """Raise `Blocked` if a group has rows at too few sites. `rows` counts a site's rows in each printed group."""
+        if size and (least := self.analysis.safeguards.sites_min) > 1:
+            sites = yield from counts(size, lambda frame: np.ravel(rows(frame)) > 0)
+            if ((sites > 0) & (sites < least)).any():
+                raise Blocked(
+                    Rule.CONTRIBUTORS,
+                    f"An owner's egress policy requires each group and cell to have rows at {least} sites, or none. "
+                    "Use fewer or coarser variables, or a cohort without the levels that few sites have.",
+                )
 
     @abstractmethod
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:

@@ -25,6 +25,10 @@ _ADVICE = {
     Rule.PARAMETERS: "A site has too few rows for this many parameters. Remove terms, or use a larger cohort.",
     Rule.WEIGHTS: "A few of a site's rows would dominate the sums. Remove terms, or transform skewed columns.",
     Rule.DOMAIN: "A site has values for which the query is undefined. Change the query, or exclude them by a cohort.",
+    Rule.CONTRIBUTORS: (
+        "The cohort, or a group or cell of the result, has rows at fewer sites than an owner's egress policy requires. "
+        "Use fewer or coarser variables, or a cohort without the levels that few sites have."
+    ),
 }
 
 

@@ -5,6 +5,7 @@ from typing import Literal
 from node.analytics.data.choices import Choices
 from node.analytics.errors import Rule
 from node.analytics.spec.fields import Strict
+from node.analytics.spec.query import Safeguards
 
 
 class Table(Strict):
@@ -68,6 +69,7 @@ class Contribute(Strict):
     sites: tuple[str, ...]
     site: str
     own_cells: bool
+    safeguards: Safeguards = Safeguards()
 
 
 class Contributed(Strict):

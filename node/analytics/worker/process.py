@@ -14,7 +14,7 @@ from node.analytics.queries.registry import computation_for
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.plan import decode_plan
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
@@ -110,7 +110,8 @@ def _compare(request: Compare, encoded_plan: bytes) -> Reply:
 
 def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[bytes]) -> _Selection:
     query = decode_recipe(recipe)
-    computation = computation_for(Analysis(site.plan, query, request.sites), own_cells=request.own_cells)
+    analysis = Analysis(site.plan, query, request.sites, version=recipe_version(recipe), safeguards=request.safeguards)
+    computation = computation_for(analysis, own_cells=request.own_cells)
     try:
         selected = site.select(query, request.sites.index(request.site), history)
     except Blocked as blocked:

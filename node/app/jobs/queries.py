@@ -17,7 +17,7 @@ VALUES_MAX: Final = 1 << 22
 
 def ask(study: Digest, analysis: Analysis) -> Ask:
     """The payload of `studies.ask`. Raises `AnalyticsError` if the plan doesn't permit the query."""
-    computation, recipe = computation_for(analysis), encode_recipe(analysis.query)
+    computation, recipe = computation_for(analysis), encode_recipe(analysis.query, analysis.version)
     require_bounded(computation, recipe)
     return Ask(study, analysis.query.kind, computation.rounds_max, recipe)
 

@@ -112,6 +112,7 @@ class AllReduce:
         await return_freed_memory(step.job.length)
         algorithm = self._services.algorithm(step.job)
         async with self._services.making_model("computing the model", step):
+            await algorithm.before_advance(base.state)
             model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
         self._models.latest[step.job.id] = model
         ending = model.state.ending

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from node.analytics.spec.plan import SITE
+from node.analytics.spec.query import Query
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -121,6 +123,21 @@ class EgressPolicy:
                 f"egress.contributors_min is {self.contributors_min}, but the study's data owners number {sites}"
             )
         return violations
+
+    @property
+    def sites_min(self) -> int:
+        """The fewest sites at which a group in a query's result may have rows."""
+        return max(self.contributors_min, MASKING_SITES_MIN if self.require_secure else 1)
+
+    def query_violation(self, query: Query, *, has_uncounted_groups: bool) -> str | None:
+        """Describe why a query could print a group with rows at fewer than `sites_min` sites, if it could."""
+        setting = "contributors_min" if self.contributors_min == self.sites_min else "require_secure"
+        limit = f"egress.{setting} needs rows of {self.sites_min} sites in each group"
+        if self.sites_min > 1 and SITE in query.columns:
+            return f"{limit}. Ask without `{SITE}`"
+        if self.sites_min > 1 and has_uncounted_groups:
+            return f"{limit}, and counting them needs protocol version 4. Run: lepton network upgrade"
+        return None
 
     def why_not(self, job: JobView) -> str | None:
         """Why this member may send nothing in the job, for its operator; None if the job complies."""

@@ -52,6 +52,12 @@ class ModelProcedure(Procedure):
         self._model = query
         self._parameters_max = len(Design(analysis, query).columns)
         self._cells = model_cells(analysis, query)
+        columns = {variable.column for variable in query.variables}
+        self._groups = [
+            cells
+            for cells in self._cells
+            if cells.factors and columns.issuperset(cells.factors) and not (cells.numbers or cells.is_joint)
+        ]
         variables = (*query.variables, query.response) if isinstance(query, Glm) else query.variables
         self._numbers = [variable for variable in variables if not is_factor(analysis.plan, variable)]
         self._partial = [variable for variable in self._numbers if variable.transform in ("log", "sqrt")]
@@ -64,6 +70,10 @@ class ModelProcedure(Procedure):
     @property
     def sums_max(self) -> int:
         return 1 + BASIS_ROUNDS_MAX + ITERATIONS_MAX
+
+    @property
+    def groups_max(self) -> int:
+        return sum(cells.size(self.analysis) for cells in self._groups)
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         analysis = self.analysis
@@ -119,6 +129,10 @@ class ModelProcedure(Procedure):
             sizes = [self._magnitude(frame, variable) for variable in self._numbers]
             return np.concatenate([[frame.rows], *self._count(frame).values(), *sizes]), self._totals(frame)
 
+        def group_rows(frame: Frame) -> NDArray[np.intp]:
+            return np.concatenate([cells.count(self.analysis, frame, None) for cells in self._groups])
+
+        yield from self.require_sites(self.groups_max, group_rows)
         totals = yield Sum(self._census_size, local)
         ends = np.cumsum([1, *(cells.size(self.analysis) for cells in self._cells)])
         (rows,), *tables, magnitudes = np.split(totals.counts, ends)

@@ -1,5 +1,6 @@
 """Validates a model against a plan. The client does it for its messages, and every member because it trusts nobody."""
 
+import shlex
 from collections.abc import Sequence
 
 from node.analytics.errors import AnalyticsError
@@ -88,7 +89,7 @@ def _check_glm(query: Glm, plan: Plan) -> None:
         if not (isinstance(column, NumericColumn) and column.exposure) or query.exposure == response.column:
             raise AnalyticsError(
                 f"{query.exposure} is not an exposure, so it cannot be an offset. It must be a numeric column other "
-                f"than the outcome. Declare it with `lepton study amend --exposure {query.exposure}`."
+                f"than the outcome. Declare it with `lepton study amend --exposure {shlex.quote(query.exposure)}`."
             )
 
 
@@ -123,7 +124,7 @@ def _outcome_levels(plan: Plan, name: str) -> tuple[str, ...]:
     if not (levels := declared_levels(plan, name)):
         raise AnalyticsError(
             f"An event needs levels, but {name} is numeric. Choose another column. If it holds a few codes, declare "
-            f"them with `lepton study amend --level {name}=VALUE`, repeating the option for each."
+            f"them with {_level_command(name)}, repeating the option for each."
         )
     return levels
 
@@ -139,8 +140,12 @@ def _check_reference(query: Glm | Cox, plan: Plan, name: str, level: str) -> Non
         raise AnalyticsError(f"{name} has no level {level}. Choose from: {', '.join(levels)}.")
 
 
+def _level_command(name: str) -> str:
+    return f"`lepton study amend --level {shlex.quote(f'{name}=VALUE')}`"
+
+
 def _declare(name: str) -> str:
     return (
-        f"Declare its values with `lepton study amend --level {name}=VALUE`, repeating the option for each. "
+        f"Declare its values with {_level_command(name)}, repeating the option for each. "
         f"A plain {quote(name)} in a formula then still counts as a number."
     )

@@ -1,7 +1,8 @@
 """What a member checks before it approves a query. It relies on neither the analyst's client nor other members."""
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.query import version_for
+from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.app.jobs.queries import require_bounded
 from node.base.ports import StateReader
@@ -27,7 +28,12 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
         return str(error)
     kind, orgs = asked.kind, terms.owners
     expected = JobTerms(kind, terms.purpose, orgs, computation.rounds_max, len(orgs), query.terms.recipe, exponent=0)
+    version = version_for(query.protocol)
     conditions = [
+        (
+            recipe_version(query.terms.recipe) == version,
+            f"The network uses query version {version}. Ask again, with the daemon's release of `lepton`.",
+        ),
         (study.state is StudyState.ACTIVE, "The study is not active."),
         (not study.is_expired(now_ms), "The study has expired."),
         (query.proposer in terms.analysts, f"{query.proposer} is not an analyst of the study."),

@@ -12,7 +12,8 @@ import numpy as np
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError, Blocked
-from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.query import Safeguards
+from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
@@ -85,6 +86,17 @@ class StudyData:
         refusal = studies.why_not_used(self._state, used, self._org, study.terms.purpose, time_ms=now_ms)
         return None if refusal is None else refusal.reason
 
+    def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
+        """Like `why_not`, for one query. Raises `AnalyticsError` if the query is invalid."""
+        computation, recipe = computation_of(study, query), query.terms.recipe
+        is_uncounted = computation.has_groups and recipe_version(recipe) == 1
+        violation = self._egress.query_violation(decode_recipe(recipe), has_uncounted_groups=is_uncounted)
+        return self.why_not(study, computation.length) or violation
+
+    @property
+    def sites_min(self) -> int:
+        return self._egress.sites_min
+
     def choices(self, study: StudyView) -> StudyChoices:
         """The choices of this member's approval on the ledger. Blocking."""
         return self._records.choices(study.id, self._approved(study))
@@ -128,20 +140,25 @@ class StudyData:
         return any(earlier != owners for earlier in history.owners)
 
     async def contribute(
-        self, study: StudyView, query: JobView, state: bytes, secret: bytes, *, own_cells: bool
+        self, study: StudyView, query: JobView, state: bytes, secret: bytes, *, own_cells: bool, safeguards: Safeguards
     ) -> Int32s:
-        if (why := self.why_not(study, query.length)) is not None:
+        if (why := self.why_not_asked(study, query)) is not None:
             raise AnalyticsError(why)
         if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
             with self._validating(study, asked):
                 frame = await self.held_out.frame(query.id, asked, study.terms.owners)
-            computation = computation_of(study, query, own_cells=own_cells)
+            computation = computation_of(study, query, own_cells=own_cells, safeguards=safeguards)
             return await asyncio.to_thread(lambda: computation.contribute(computation.open(state), frame, secret))
         # Otherwise two studies could each use a cohort that the other's rules out.
         async with self._using(study) as (worker, table), self._history_locks[_sha256(table)]:
             history = await asyncio.to_thread(self._records.history, _sha256(table))
             request = Contribute(
-                table=table, query=query.id.hex(), sites=study.terms.owners, site=self._org, own_cells=own_cells
+                table=table,
+                query=query.id.hex(),
+                sites=study.terms.owners,
+                site=self._org,
+                own_cells=own_cells,
+                safeguards=safeguards,
             )
             inputs = [study.terms.plan, query.terms.recipe, state, secret, *history.cohorts]
             reply, parts = await worker.request(request, inputs, Contributed)

@@ -8,6 +8,7 @@ from node.analytics.errors import AnalyticsError, Rule
 from node.analytics.queries.registry import procedure_for
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Answered, read_outcome
 from node.analytics.sums.vetoes import explain_veto
 from node.app.daemon.studies.checks import is_awaited, needs_person
@@ -102,15 +103,19 @@ def query_result(study: StudyView, query: JobView, file: bytes) -> QueryResult:
     """A finished query's final state `file`. Raises `AnalyticsError`."""
     outcome = read_outcome(file)
     assert query.model is not None, "a query that is done has a state"
+    asked, message = decode_recipe(query.terms.recipe), "" if isinstance(outcome, Answered) else outcome.message
+    if isinstance(asked, KaplanMeier) and not isinstance(outcome, Answered) and outcome.rule == Rule.DOMAIN:
+        # In query version 1, the stored message suggests commands without shell quoting.
+        message = explain_veto(procedure_for(Analysis(plan_of(study), asked, study.terms.owners)), Rule.DOMAIN)
     return {
         "id": query.id.hex(),
         "digest": query.model.hex(),
         "state": file.decode(),
         "result": outcome.result if isinstance(outcome, Answered) else None,
         "rule": None if isinstance(outcome, Answered) else outcome.rule,
-        "message": "" if isinstance(outcome, Answered) else outcome.message,
+        "message": message,
         "plan": plan_of(study).model_dump(mode="json"),
-        "query": decode_recipe(query.terms.recipe).model_dump(mode="json"),
+        "query": asked.model_dump(mode="json"),
         "sites": list(study.terms.owners),
         "incomplete": sorted({name for approval in study.approvals for name in approval.incomplete}),
     }

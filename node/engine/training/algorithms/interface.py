@@ -144,6 +144,9 @@ class Algorithm(ABC):
         `previous` is the file of the state before `state`, if `uses_previous_state` and there is one.
         """
 
+    async def before_advance(self, state: State) -> None:  # noqa: B027 optional
+        """Obtain what `advance` needs from this member's data, which `contribute` may have used before a restart."""
+
     def advance_in_parts(
         self, state: State, record: TrainingRound, total: Total, previous: Path | None
     ) -> tuple[State, Iterable[Buffer]]:

@@ -1,29 +1,33 @@
 """A study's query: the state is the transcript of the sums so far, and in the end the result.
 
-In round 0, a site may demand that all sites apply the cell rules to their own rows. The state's header records it.
+In round 0, a site may demand that all sites apply the cell rules to their own rows and, from query version 2, that
+each group has rows at several sites. The state's header records the strictest demands.
 
 Every member can read a state's digest, and could guess its few counts. So the header has a salt, to which each site
 contributes in round 0. The final state has only a hash of it: its readers must not be able to guess the earlier states.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Final, Protocol
 
-from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for
 from node.analytics.spec.plan import Plan, decode_plan
-from node.analytics.spec.query import Analysis
-from node.analytics.spec.recipe import decode_recipe
-from node.analytics.sums.computation import Computation
+from node.analytics.spec.query import Analysis, Safeguards
+from node.analytics.spec.recipe import decode_recipe, recipe_version
+from node.analytics.sums.computation import VETO_ROUNDS_MAX, Computation
 from node.analytics.sums.state import Answered, Transcript, decode_state, encode_state, salt_line, without_salt
 from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Total
 from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State, VetoError
+from node.engine.training.algorithms.table_history import has_version_1_tables, rules_changed
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
@@ -32,8 +36,12 @@ from node.ml import ports
 from node.ml.ports import Learner, LearnerError
 
 OWN_CELLS: Final = b"per-site rules\n"
+BY_COUNTS: Final = b"merges by counts\n"
 SECRET_BYTES: Final = 32
 CACHED_MAX: Final = 32
+NO_SAFEGUARDS: Final = Safeguards()
+_DEMANDS: Final = re.compile(rb"(?:sites ([1-9][0-9]?)\n)?(%b)?(%b)?" % (BY_COUNTS, OWN_CELLS))
+"""What follows the salt in a header, and the secret in an input to round 0."""
 
 _plan = lru_cache(maxsize=CACHED_MAX)(decode_plan)
 
@@ -41,8 +49,13 @@ _plan = lru_cache(maxsize=CACHED_MAX)(decode_plan)
 class StudyRows(Protocol):
     """The rows with which this member approved its studies. Methods raise `AnalyticsError` and `OSError`."""
 
-    def why_not(self, study: StudyView, values: int) -> str | None:
-        """Why the rows may not be used now, in sums of this many values; None if they may. Raises nothing."""
+    @property
+    def sites_min(self) -> int:
+        """The fewest sites at which this member permits a printed group to have rows."""
+        ...
+
+    def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
+        """Why the rows may not be used for the query now; None if they may."""
         ...
 
     async def begin(self, study: StudyView) -> bool:
@@ -50,10 +63,16 @@ class StudyRows(Protocol):
         ...
 
     async def contribute(
-        self, study: StudyView, query: JobView, state: bytes, secret: bytes, *, own_cells: bool
+        self, study: StudyView, query: JobView, state: bytes, secret: bytes, *, own_cells: bool, safeguards: Safeguards
     ) -> Int32s:
         """This site's words for the next sum. Raises `Blocked` if it must leave the query."""
         ...
+
+
+@dataclass(frozen=True, slots=True)
+class _State(State):
+    sent: list[Int32s] = field(default_factory=list, compare=False, repr=False)
+    """This member's words for the next sum, once it has computed them. They stay in memory."""
 
 
 def study_of(state: StateReader, query: JobView) -> StudyView:
@@ -69,14 +88,21 @@ def plan_of(study: StudyView) -> Plan:
     return _plan(study.terms.plan)
 
 
-def computation_of(study: StudyView, query: JobView, *, own_cells: bool = False) -> Computation:
+def computation_of(
+    study: StudyView, query: JobView, *, own_cells: bool = False, safeguards: Safeguards = NO_SAFEGUARDS
+) -> Computation:
     """The rounds of the query on the ledger. Raises `AnalyticsError` if it or its plan is invalid."""
-    return _computation(study.terms.plan, query.terms.recipe, study.terms.owners, own_cells)
+    return _computation(study.terms.plan, query.terms.recipe, study.terms.owners, own_cells, safeguards)
 
 
 @lru_cache(maxsize=CACHED_MAX)
-def _computation(plan: bytes, recipe: bytes, sites: tuple[str, ...], own_cells: bool) -> Computation:
-    return computation_for(Analysis(_plan(plan), decode_recipe(recipe), sites), own_cells=own_cells)
+def _computation(
+    plan: bytes, recipe: bytes, sites: tuple[str, ...], own_cells: bool, safeguards: Safeguards
+) -> Computation:
+    analysis = Analysis(
+        _plan(plan), decode_recipe(recipe), sites, version=recipe_version(recipe), safeguards=safeguards
+    )
+    return computation_for(analysis, own_cells=own_cells)
 
 
 class Statistics(Algorithm):
@@ -86,6 +112,7 @@ class Statistics(Algorithm):
         super().__init__(job, learner)
         with _as_learner_error():
             self._study = study_of(state, job)
+        self._ledger = state
         self._rows = rows
 
     def check_terms(self) -> None:
@@ -94,48 +121,99 @@ class Statistics(Algorithm):
             raise LearnerError(f"The query sums {self._length} values, but the ledger says {self.job.length}.")
 
     def why_not(self) -> str | None:
-        return self._rows.why_not(self._study, self._length)
+        with _as_learner_error():
+            return self._rows.why_not_asked(self._study, self.job)
 
     async def statistics(self, data: Path) -> ports.Statistics:
         raise LearnerError("A query uses the data with which its study was approved.")
 
     async def summarize(self, site: Site) -> bytes:
         with _as_learner_error():
-            return site.secret("salt") + (OWN_CELLS if await self._rows.begin(self._study) else b"")
+            sites = self._sites_line(self._rows.sites_min)
+            return site.secret("salt") + sites + (OWN_CELLS if await self._rows.begin(self._study) else b"")
 
     def check_statistics(self, blob: bytes) -> None:
-        if len(blob.removesuffix(OWN_CELLS)) != SECRET_BYTES:
+        if len(blob) < SECRET_BYTES or not _DEMANDS.fullmatch(blob[SECRET_BYTES:]):
             raise LearnerError("This member's stored input to round 0 is invalid.")
 
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
         own_cells = self._study.owners_changed or any(blob.endswith(OWN_CELLS) for blob in statistics.values())
-        salt = salt_line(*(statistics[org] for org in sorted(statistics)))
-        return Initial(_state(Transcript(), salt + (OWN_CELLS if own_cells else b"")), self._length)
+        header = salt_line(*(statistics[org] for org in sorted(statistics)))
+        header += self._sites_line(max(int(_demands(blob[SECRET_BYTES:])[1] or 1) for blob in statistics.values()))
+        if self._version >= 2 and has_version_1_tables(self._ledger, self._study, self.job):
+            header += BY_COUNTS
+        return Initial(_state(Transcript(), header + (OWN_CELLS if own_cells else b"")), self._length)
 
     def open(self, file: bytes) -> State:
         with _as_learner_error():
-            body = without_salt(file).removeprefix(OWN_CELLS)
-            return State(body, file.removesuffix(body), ending=_ending(decode_state(body)))
+            rest = without_salt(file)
+            body = rest[_demands(rest).end() :]
+            return _State(body, file.removesuffix(body), ending=_ending(decode_state(body)))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
-        file, secret, own_cells = bytes(state.body), site.secret("statistics"), state.header.endswith(OWN_CELLS)
-        with _as_learner_error():
-            async with site.heartbeat("computing its sums"):
-                return Integers(await self._rows.contribute(self._study, self.job, file, secret, own_cells=own_cells))
+        async with site.heartbeat("computing its sums"):
+            return Integers(await self._compute(state, site.secret("statistics")))
+
+    async def before_advance(self, state: State) -> None:
+        assert isinstance(state, _State)
+        if not state.sent:
+            # The flags and counts don't depend on the secret, and these words are never sent.
+            try:
+                await self._compute(state, bytes(SECRET_BYTES))
+            except VetoError as veto:
+                raise LearnerError(str(veto)) from veto
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of a query must include every participant.")
+        assert isinstance(state, _State)
+        own_cells, safeguards = _agreed(state.header)
         with _as_learner_error():
-            computation = computation_of(self._study, self.job, own_cells=state.header.endswith(OWN_CELLS))
-            return _state(computation.advance(computation.open(bytes(state.body)), total.values()), state.header)
+            computation = computation_of(self._study, self.job, own_cells=own_cells, safeguards=safeguards)
+            transcript, words = computation.open(bytes(state.body)), total.values()
+            if not computation.includes(transcript, words, state.sent[0]):
+                raise LearnerError(
+                    "The sum lacks this member's flags or counts, so another owner runs modified software. "
+                    "Withdraw from the study unless the owners can explain it."
+                )
+            return _state(computation.advance(transcript, words), state.header)
 
     @property
     def state_bytes_max(self) -> int:
-        return computation_of(self._study, self.job).state_bytes_max + len(salt_line() + OWN_CELLS)
+        return computation_of(self._study, self.job).state_bytes_max + len(
+            salt_line() + b"sites 99\n" + BY_COUNTS + OWN_CELLS
+        )
 
     def published_score(self, evaluation: object) -> None:
         return None
+
+    async def _compute(self, state: State, secret: bytes) -> Int32s:
+        assert isinstance(state, _State)
+        study, file, (own_cells, safeguards) = self._study, bytes(state.body), _agreed(state.header)
+        with _as_learner_error():
+            transcript = decode_state(file)
+            totals = transcript.totals if isinstance(transcript, Transcript) else ()
+            # The others don't count sites for this member if the version is 1, or its policy has changed.
+            if (least := self._rows.sites_min) > safeguards.sites_min and (
+                computation_of(study, self.job).has_groups or (totals and totals[0].counts[0] < least)
+            ):
+                raise VetoError(Rule.CONTRIBUTORS.value)
+            merges_by_counts = self._version == 1 or safeguards.merges_by_counts
+            if merges_by_counts and len(totals) < VETO_ROUNDS_MAX and rules_changed(self._ledger, study, self.job):
+                safeguards = safeguards.model_copy(update={"vetoes_small_cells": True})
+            words = await self._rows.contribute(
+                study, self.job, file, secret, own_cells=own_cells, safeguards=safeguards
+            )
+        state.sent[:] = [words]
+        return words
+
+    def _sites_line(self, sites_min: int) -> bytes:
+        return b"sites %d\n" % sites_min if self._version >= 2 and sites_min > 1 else b""
+
+    @cached_property
+    def _version(self) -> int:
+        with _as_learner_error():
+            return recipe_version(self.job.terms.recipe)
 
     @cached_property
     def _length(self) -> int:
@@ -143,9 +221,21 @@ class Statistics(Algorithm):
             return computation_of(self._study, self.job).length
 
 
+def _demands(text: bytes) -> re.Match[bytes]:
+    match = _DEMANDS.match(text)
+    assert match is not None, "every part is optional"
+    return match
+
+
+def _agreed(header: bytes) -> tuple[bool, Safeguards]:
+    """Whether sites check their own cells, and the other demands in a state's header."""
+    sites, by_counts, own_cells = _demands(without_salt(header)).groups()
+    return bool(own_cells), Safeguards(sites_min=int(sites or 1), merges_by_counts=bool(by_counts))
+
+
 def _state(state: QueryState, header: bytes) -> State:
     ending = _ending(state)
-    return State(encode_state(state), header if ending is None else salt_line(header), ending=ending)
+    return _State(encode_state(state), header if ending is None else salt_line(header), ending=ending)
 
 
 def _ending(state: QueryState) -> Ending | None:

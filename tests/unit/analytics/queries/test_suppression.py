@@ -75,25 +75,25 @@ def test_a_small_cell_of_a_2x2_table_blocks_it_with_a_remedy():
 
 
 def test_tests_do_not_depend_on_hidden_cells():
-    tables = [[[2, 20], [12, 10], [30, 40]], [[4, 18], [10, 12], [30, 40]]]
+    tables = [[[2, 20], [30, 40], [12, 10]], [[4, 18], [30, 40], [10, 12]]]
 
     first, second = (Study(table_rows(cells)).report(A_BY_B) for cells in tables)
 
     assert first == second
-    assert first.json["counts"] == [[None, None], [None, None], [30, 40]]
+    assert first.json["counts"] == [[None, None], [30, 40], [None, None]]
     assert first.json["fisher"]["p"] == pytest.approx(stats.fisher_exact([[14, 30], [30, 40]]).pvalue)
 
 
 def test_a_rare_level_is_merged():
-    result = Study(table_rows([[1, 1], [12, 10], [30, 40]])).result(A_BY_B)
+    result = Study(table_rows([[1, 1], [30, 40], [12, 10]])).result(A_BY_B)
 
-    assert (result["row_levels"], result["counts"]) == (["a2", "a0 + a1"], [[30, 40], [13, 11]])
+    assert (result["row_levels"], result["counts"]) == (["a1", "a0 + a2"], [[30, 40], [13, 11]])
 
 
 @pytest.mark.parametrize("query", [Crosstab(row="a", column="site"), Crosstab(row="site", column="a")])
 def test_daemons_cannot_tell_a_sites_small_count(query):
     def run(small):
-        columns = table_rows([[small, 20 - small, 30], [20 - small, 10 + small, 30]])
+        columns = table_rows([[small, 30, 20 - small], [20 - small, 30, 10 + small]])
         return Study(columns, [int(name[1]) for name in columns["b"]]).run(query)
 
     assert run(2).files == run(4).files

@@ -121,23 +121,23 @@ def test_probes_do_not_locate_the_extremes(monkeypatch, seed, resolution):
 
 
 def test_a_small_group_is_merged_and_its_values_are_never_summed():
-    study = Study({"g": ["a"] + ["b"] * 20 + ["c"] * 30, "x": [987.0] + [1.0] * 50}, resolution=1.0)
+    study = Study({"g": ["a"] + ["c"] * 20 + ["b"] * 30, "x": [987.0] + [1.0] * 50}, resolution=1.0)
 
     run = study.run(X_BY_G)
 
-    assert [(group["name"], group["rows"]) for group in run.outcome.result["groups"]] == [("c", 30), ("a + b", 21)]
+    assert [(group["name"], group["rows"]) for group in run.outcome.result["groups"]] == [("b", 30), ("a + c", 21)]
     assert run.totals[2].reals == pytest.approx([1037, 30, 1007])
 
 
 @pytest.mark.parametrize("others", [np.nan, 0.0])
 def test_a_group_with_one_informative_value_is_hidden_with_its_complement(others):
     study = Study(
-        {"g": ["a"] * 30 + ["b"] * 20 + ["c"] * 30, "x": [987.0] + [others] * 29 + [1.0] * 50}, resolution=1.0
+        {"g": ["a"] * 30 + ["c"] * 20 + ["b"] * 30, "x": [987.0] + [others] * 29 + [1.0] * 50}, resolution=1.0
     )
 
     run = study.run(X_BY_G)
 
-    assert [group["mean"] for group in run.outcome.result["variables"][0]["groups"]] == [None, None, 1]
+    assert [group["mean"] for group in run.outcome.result["variables"][0]["groups"]] == [None, 1, None]
     assert run.totals[2].reals == pytest.approx([1037, 30])
 
 
@@ -160,23 +160,23 @@ def test_the_group_of_a_lone_incomplete_row_is_hidden_with_a_remedy():
 
 
 def test_tables_that_differ_in_hidden_cells_print_the_same():
-    tables = [[[2, 20], [12, 10], [30, 40]], [[4, 18], [10, 12], [30, 40]]]
+    tables = [[[2, 20], [30, 40], [12, 10]], [[4, 18], [30, 40], [10, 12]]]
 
     first, second = (Study(table_rows(cells)).report(Table1(variables=("a",), by="b")) for cells in tables)
 
     assert first == second
-    assert [group["counts"] for group in first.json["variables"][0]["groups"]] == [[None, None, 30], [None, None, 40]]
+    assert [group["counts"] for group in first.json["variables"][0]["groups"]] == [[None, 30, None], [None, 40, None]]
     assert ">0.230" in as_text(first)
 
 
 @pytest.mark.parametrize("study", [{"sites": 2}, {"sites": 3, "per_site_rules": True}])
 def test_an_exposed_site_never_sums_its_small_group(study):
     sites = [0] + [1] * 10 + [0, study["sites"] - 1] * 20
-    columns = {"g": ["a"] * 11 + ["b"] * 16 + ["c"] * 24, "x": [987.0] + [1.0] * 50}
+    columns = {"g": ["a"] * 11 + ["c"] * 16 + ["b"] * 24, "x": [987.0] + [1.0] * 50}
 
     run = Study(columns, resolution=1.0, **{**study, "sites": sites}).run(X_BY_G)
 
-    assert [group["name"] for group in run.outcome.result["groups"]] == ["c", "a + b"]
+    assert [group["name"] for group in run.outcome.result["groups"]] == ["b", "a + c"]
     assert not {1, 11} & set(run.totals[2].counts.tolist())
     assert run.totals[3].reals == pytest.approx([1037, 24, 1013])
 

@@ -20,7 +20,7 @@ from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import counts
 from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, read_outcome
-from node.analytics.sums.words import FLAG_WORDS
+from node.analytics.sums.words import FLAG_WORDS, decode_flags
 from tests.tools.descriptive import Study, run_federated, trial
 
 PLAN = Plan(columns={"x": NumericColumn()}, cohorts={"all": Cohort(), "old": Cohort(where=("x > 90",))})
@@ -145,6 +145,41 @@ def test_a_negative_count_is_withheld():
         total[3 * FLAG_WORDS] -= 100 * at  # The first count follows the envelope's flags.
 
     assert run_federated(COUNT, frames(9, 9, 9), tamper).outcome.rule == INCONSISTENT
+
+
+@pytest.mark.parametrize(
+    ("query", "first"),
+    [(Count(), Frame(1, {}, {})), (Count(), Frame(9, {}, {}, is_trimmed=True)), (Table1(variables=("g",)), None)],
+    ids=["veto", "warning", "merged-level"],
+)
+@pytest.mark.parametrize("sites", [2, 3])
+def test_a_site_notices_each_flag_that_a_total_lacks(query, first, sites):
+    study = Study({"g": ["a"] + ["b"] * 29}, sites, per_site_rules=True)
+    computation, rows = computation_for(study.analysis(query)), [first or study.frames[0], *study.frames[1:]]
+    state, noticed = computation.initial(), []
+    while computation.outcome(state) is None:
+        own, *others = (computation.contribute(state, frame, bytes([at])) for at, frame in enumerate(rows))
+        total = own + sum(others)
+        assert computation.includes(state, total, own)
+        for start in range(0, computation._pending(state).size.flags * FLAG_WORDS, FLAG_WORDS):
+            forged, flag = total.copy(), slice(start, start + FLAG_WORDS)
+            forged[flag] -= own[flag]
+            noticed.append(not computation.includes(state, forged, own))
+            assert noticed[-1] == decode_flags(own[flag])[0]
+        state = computation.advance(state, total)
+
+    assert any(noticed)
+
+
+@pytest.mark.parametrize(("sites", "is_noticed"), [(("a", "b"), True), (("a", "b", "c"), False)])
+def test_a_site_reacts_to_a_total_below_its_count_only_if_the_other_owner_knows_that_count(sites, is_noticed):
+    computation, (large, small) = computation_for(replace(COUNT, sites=sites)), frames(90, 9)
+    start = computation.initial()
+    state = computation.advance(start, len(sites) * computation.contribute(start, large, b"a"))
+
+    own, forged = (computation.contribute(state, frame, b"a") for frame in (large, small))
+
+    assert computation.includes(state, forged, own) is not is_noticed
 
 
 @pytest.mark.parametrize("sites", [2, 3])
