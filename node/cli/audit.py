@@ -6,10 +6,11 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from rich.progress import BarColumn, Progress, TextColumn
+from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.audit_wording import display_text
+from node.app.common.terminal import text_column
 from node.app.formats.auditfile import audit_text, readable_audit
 from node.cli.common import Json, console, print_json, print_table, print_text, write_out
 from node.ledger.audit import Audit, joined
@@ -43,7 +44,7 @@ def audit(
 
     Example: lepton audit --data patients --out audit.json
     """
-    with Progress(TextColumn("reading blocks"), BarColumn(), console=console, disable=json) as bar:
+    with Progress(text_column("reading blocks"), BarColumn(), console=console, disable=json) as bar:
         task = bar.add_task("", total=None)
         parts = Member(context.obj.dir).ledger.audit(
             data=data or "",

@@ -6,10 +6,11 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member
 from node.app.admin import backup
+from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.app.folder.settings import Folder
 from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_text
@@ -145,9 +146,11 @@ def _height(folder: Folder) -> int | None:
 
 @contextmanager
 def _progress_bar(json: bool, label: str, total: int | None = None) -> Iterator[Callable[[int, int | None], None]]:
-    progress = Progress(TextColumn(label), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
+    progress = Progress(
+        text_column("{task.description}"), BarColumn(), MofNCompleteColumn(), console=console, disable=json
+    )
     with progress:
-        task = progress.add_task("", total=total)
+        task = progress.add_task(label, total=total)
 
         last = 0
 

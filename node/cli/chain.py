@@ -4,10 +4,11 @@ from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member
 from node.api.ledger import BlockSummary
+from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.cli import backup
 from node.cli.common import INTEGER_MAX, Json, call_member, console, print_json, print_table, print_text
@@ -107,7 +108,7 @@ def verify(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton chain verify
     """
-    progress = Progress(TextColumn("blocks"), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
+    progress = Progress(text_column("blocks"), BarColumn(), MofNCompleteColumn(), console=console, disable=json)
     with progress:
         task = progress.add_task("", total=None)
 

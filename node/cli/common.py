@@ -14,21 +14,20 @@ from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
 import typer
-from rich.console import Console
-from rich.markup import escape
 from rich.table import Table
 
 from node.api import LISTED_MAX, Member, NotAccepted, Outcome, Question
+from node.app.common.terminal import plain_console
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
 
 T = TypeVar("T")
 
-console = Console()
+console = plain_console()
 if not console.is_terminal:
     # A pipe has no width. Rich would assume 80 columns and wrap digests.
-    console = Console(width=120)
+    console = plain_console(width=120)
 
 UNWRAPPED_WIDTH_MAX = 48
 """The widest first column that a table leaves unwrapped. A wider one would squeeze out the other columns."""
@@ -148,7 +147,7 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
             print_text(done)
         # Scripts read the id from this line.
         receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
-        console.print(receipt, style="dim", highlight=False, soft_wrap=True)
+        console.print(receipt, style="dim", soft_wrap=True)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:
@@ -168,7 +167,7 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
 
 def print_text(text: str) -> None:
     """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
-    console.print(sanitize(text), markup=False, highlight=False, soft_wrap=True)
+    console.print(sanitize(text), soft_wrap=True)
 
 
 def print_json(value: Any) -> None:
@@ -178,16 +177,16 @@ def print_json(value: Any) -> None:
 
 
 def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """Print a table, escaping markup and control characters in its cells."""
-    # Other members choose names and values: they must not be interpreted as markup or terminal control codes.
-    table = Table(title=escape(sanitize(title)), title_justify="left", show_header=any(columns))
+    """Print a table, replacing control characters in its text."""
+    # Other members choose names and values: they must not be interpreted as terminal control codes.
+    table = Table(title=sanitize(title), title_justify="left", show_header=any(columns))
     texts = [["" if cell is None else sanitize(str(cell)) for cell in row] for row in rows]
     for index, column in enumerate(columns):
         # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
         no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX
-        table.add_column(escape(column), overflow="fold", no_wrap=no_wrap)
+        table.add_column(sanitize(column), overflow="fold", no_wrap=no_wrap)
     for row in texts:
-        table.add_row(*(escape(text) for text in row))
+        table.add_row(*row)
     console.print(table)
 
 

@@ -5,8 +5,8 @@ import dataclasses
 from typing import Annotated
 
 import typer
-from rich.markup import escape
 from rich.table import Table
+from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.admin.doctor.snapshot import DaemonInfo
@@ -66,10 +66,9 @@ def _print_findings(snapshot: Snapshot, findings: list[Finding]) -> None:
     table = Table("", "", "finding", "fix", title=f"{snapshot.org}", title_justify="left", show_lines=False)
     area = ""
     for finding in findings:
-        colour = _COLOURS[finding.severity]
-        mark = f"[{colour}]{finding.severity.name.lower()}[/]"
+        mark = Text(finding.severity.name.lower(), _COLOURS[finding.severity])
         table.add_row(
-            "" if finding.area == area else finding.area, mark, escape(sanitize(finding.says)), escape(finding.advice)
+            "" if finding.area == area else finding.area, mark, sanitize(finding.says), sanitize(finding.advice)
         )
         area = finding.area
     console.print(table)
@@ -92,8 +91,7 @@ def peers_table(daemon: DaemonInfo) -> Table:
             "" if peer.height is None else str(peer.height),
             "" if round_ is None else str(round_),
             "" if peer.clock_ahead_ms is None else f"{peer.clock_ahead_ms:+,} ms",
-            # The peer controls this text. Parsed as markup, a stray bracket would crash the command.
-            escape(sanitize(peer.software or "")),
+            sanitize(peer.software or ""),
         )
     return table
 

@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.console import Console
 from rich.text import Text
 
+from node.app.common.terminal import plain_console
 from node.app.common.units import counted
 from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
 from node.cli.draft_options import Missing, ReadAs, Real
@@ -106,7 +106,7 @@ def finetune(
     Example: lepton model finetune 3f9a --out ours.safetensors
     """
     path = out or Path(f"{version[:16].partition('/')[0]}-finetuned.safetensors")
-    status = Console(stderr=True).status("")
+    status = plain_console(stderr=True).status("")
 
     def show(line: str) -> None:
         # Start only now, so that the spinner does not overwrite a prompt for the vault's passphrase.

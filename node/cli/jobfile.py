@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
 from node.api.jobs import Tried
 from node.app.common.disclosures import LEARN_HISTOGRAMS
+from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.cli.common import Json, call_member, console, print_json, print_table
@@ -153,7 +154,7 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
 @contextmanager
 def trial_progress(*, quiet: bool) -> Iterator[Callable[[int, int], None]]:
     """Show a progress bar. Yields a callback that takes the completed and the total number of rounds."""
-    columns = (TextColumn("training rounds"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    columns = (text_column("training rounds"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     with Progress(*columns, console=console, disable=quiet) as progress:
         task = progress.add_task("", total=None)
         yield lambda done, total: progress.update(task, completed=done, total=total)
@@ -195,7 +196,7 @@ def print_trial(
 def _print_outside(trial: "Trial") -> None:
     if trial.outside:
         reasons = "; ".join(f"{name}: {why}" for name, why in trial.outside.items())
-        console.print(f"Approving the job with this data would fail: {reasons}", markup=False, soft_wrap=True)
+        console.print(f"Approving the job with this data would fail: {reasons}", soft_wrap=True)
 
 
 def _majority_rows(class_rows: tuple[int, ...]) -> list[tuple[str, str]]:

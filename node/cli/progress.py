@@ -9,12 +9,12 @@ from rich.progress import (
     Progress,
     ProgressColumn,
     Task,
-    TextColumn,
     TimeElapsedColumn,
     TransferSpeedColumn,
 )
 from rich.text import Text
 
+from node.app.common.terminal import text_column
 from node.cli.common import console
 
 
@@ -32,15 +32,15 @@ def byte_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Calla
 
 def row_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Callable[[int, int], None]]:
     """Like `byte_bar`, for rows. The total is 0 while it is unknown."""
-    return _bar(label, (TextColumn("{task.completed:,} rows"), TimeElapsedColumn()), quiet, has_total=False)
+    return _bar(label, (text_column("{task.completed:,} rows"), TimeElapsedColumn()), quiet, has_total=False)
 
 
 @contextmanager
 def _bar(
     label: str, columns: tuple[ProgressColumn, ...], quiet: bool, *, has_total: bool = True
 ) -> Iterator[Callable[[int, int], None]]:
-    progress = Progress(TextColumn(label), BarColumn(), *columns, console=console, disable=quiet)
-    task = progress.add_task("", total=None)
+    progress = Progress(text_column("{task.description}"), BarColumn(), *columns, console=console, disable=quiet)
+    task = progress.add_task(label, total=None)
 
     def update(done: int, total: int) -> None:
         # Show the bar only during the work, so that it does not overwrite a prompt before or after it.

@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
+from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member, Question
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
+from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.app.folder.settings import read_settings
 from node.cli.common import (
@@ -224,7 +225,7 @@ def _state(task: Task) -> str:
 async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
     reported: dict[str, str] = {}
     compute_error = None
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TextColumn("{task.fields[by]}"))
+    columns = (text_column("{task.description}"), BarColumn(), MofNCompleteColumn(), text_column("{task.fields[by]}"))
     with Progress(*columns, console=console, disable=quiet) as progress:
         bar = progress.add_task("items", by="")
         while (end := member.tasks.end(id_)) is None:
@@ -265,5 +266,5 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""
-    console.print(f"{summary}{by and f' ({by})'}", highlight=False)
-    console.print(f"Results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True, highlight=False)
+    console.print(f"{summary}{by and f' ({by})'}")
+    console.print(f"Results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True)

@@ -5,7 +5,6 @@ from typing import Any
 
 import typer
 from rich.live import Live
-from rich.markup import escape
 from rich.table import Table
 
 from node.cli.common import Json, call_member, console, print_json, sanitize
@@ -60,7 +59,7 @@ def load_table(load: dict[str, Any], now_s: float) -> Table:
     if load.get("cluster") is not None:
         table.add_row("Dask cluster", *_cells(load["cluster"]))
     for name, usage in sorted(load["pools"].items()):
-        table.add_row(escape(sanitize(POOLS.get(name, f"lease {name[:12]}"))), *_cells(usage))
+        table.add_row(sanitize(POOLS.get(name, f"lease {name[:12]}")), *_cells(usage))
     return table
 
 

@@ -5,10 +5,11 @@ from contextlib import contextmanager
 from typing import Annotated, Any
 
 import typer
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TimeElapsedColumn
 
 from node.api import Member
 from node.api.shapes import Arrival
+from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.cli.common import INTEGER_MAX, CommandError, Json, Yes, call_member, console, print_json, print_table, publish
 
@@ -145,7 +146,7 @@ def _state(download: Arrival) -> str:
 
 @contextmanager
 def _bar(quiet: bool) -> Iterator[tuple[Progress, TaskID]]:
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    columns = (text_column("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     with Progress(*columns, console=console, disable=quiet) as bar:
         yield bar, bar.add_task("waiting", total=None)
 

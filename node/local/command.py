@@ -14,6 +14,7 @@ from typing import Any
 from rich.console import Console
 
 import node
+from node.app.common.terminal import plain_console
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.app.formats.jobfile import read_proposal
@@ -117,7 +118,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     if options.json is not None:
         require_writable(options.json)
     # Naming the file keeps the screen visible while a program's output is redirected.
-    console = Console(file=sys.stdout)
+    console = plain_console(file=sys.stdout)
     cluster = ProcessCluster(root, [org for org, _ in members])
     approved, study_note = False, ""
     try:

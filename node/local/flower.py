@@ -4,8 +4,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from rich.console import Console
-
+from node.app.common.terminal import plain_console
 from node.app.jobs.flower import draft_flower
 from node.local.drafted import drafted_scenario
 from node.local.plan import Scenario
@@ -27,6 +26,6 @@ def flower_scenario(
         drafted = draft_flower(
             app, out, data=first, members=members, files=files, run_config=run_config, node_config=node_config
         )
-        print_line(Console(), "\n  ".join(["Differences from Flower:", *drafted.differences]))
+        print_line(plain_console(), "\n  ".join(["Differences from Flower:", *drafted.differences]))
 
     return drafted_scenario(app.resolve().name, draft, data, count)

@@ -9,9 +9,10 @@ from typing import Self
 
 from rich import box
 from rich.console import Console
-from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.progress import BarColumn, Progress, TimeElapsedColumn
 from rich.table import Column, Table
 
+from node.app.common.terminal import text_column
 from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
 from node.ml.metrics import format_metric
@@ -30,10 +31,10 @@ class Screen:
     def __init__(self, console: Console) -> None:
         self._console = console
         self._progress = Progress(
-            TextColumn("{task.description}", markup=False, table_column=Column(width=22, no_wrap=True)),
+            text_column("{task.description}", Column(width=22, no_wrap=True)),
             BarColumn(bar_width=20),
             TimeElapsedColumn(),
-            TextColumn("{task.fields[detail]}", markup=False, table_column=Column(max_width=27, no_wrap=True)),
+            text_column("{task.fields[detail]}", Column(max_width=27, no_wrap=True)),
             console=console,
             refresh_per_second=4,
             transient=True,
@@ -59,7 +60,7 @@ class Screen:
     def note(self, org: str, text: str) -> None:
         """Print a note about a member's data, word-wrapped with a hanging indent."""
         grid = Table.grid(Column(no_wrap=True), Column(overflow="fold"), padding=(0, 1))
-        grid.add_row(f"  {org}:", self._console.render_str(text, markup=False, highlight=False))
+        grid.add_row(f"  {org}:", text)
         self._console.print(grid, style="dim")
 
     def step(self, description: str, completed: int = 0, total: int | None = None, detail: str = "") -> None:

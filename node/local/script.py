@@ -5,8 +5,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from rich.console import Console
-
+from node.app.common.terminal import plain_console
 from node.app.folder.settings import Folder
 from node.app.jobs.script import draft_script
 from node.base.types import Digest
@@ -24,7 +23,7 @@ def script_scenario(
     """Draft the script's job, and print the draft's notes. See `drafted_scenario` and `draft_script`."""
 
     def draft(out: Path, first: Path, _members: int) -> None:
-        print_line(Console(), "\n".join(draft_script(script, out, first, arguments, files=files).notes))
+        print_line(plain_console(), "\n".join(draft_script(script, out, first, arguments, files=files).notes))
 
     return drafted_scenario(script.stem, draft, data, count)
 

@@ -6,10 +6,10 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
-from rich.console import Console
 from typer.testing import CliRunner
 
 from node.api import Outcome
+from node.app.common.terminal import plain_console
 from node.cli.job import _command_for_model, _progress
 from node.cli.main import lepton
 from node.operator import DaemonUnreachable
@@ -40,7 +40,7 @@ STATUS = {
 
 
 def shown(job, status):
-    console = Console(width=100)
+    console = plain_console(width=100)
     with console.capture() as printed:
         console.print(_progress(job, status))
     return printed.get()

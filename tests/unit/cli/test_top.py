@@ -3,14 +3,13 @@
 import os
 from dataclasses import asdict
 
-from rich.console import Console
-
+from node.app.common.terminal import plain_console
 from node.cli.top import load_table
 from node.edge.compute.meter import Meter
 
 
 def text_of(table):
-    console = Console(width=120)
+    console = plain_console(width=120)
     with console.capture() as capture:
         console.print(table)
     return capture.get()
