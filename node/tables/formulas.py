@@ -2,6 +2,9 @@
 
 The writer puts an apostrophe before such text and the reader removes it. Text that already looks escaped gets another
 apostrophe, so that every value is read back as it was written.
+
+A spreadsheet may split the file at other separators than the writer's, such as semicolons in most of Europe. It then
+ignores the quotes around a cell, so text after such a separator or a line break within a cell is escaped too.
 """
 
 import re
@@ -9,28 +12,38 @@ from typing import Any, Final
 
 import pyarrow.compute as pc
 
-_FORMULA: Final = "[ \t\r\n]*[=+@\uff1d\uff0b\uff20\uff0d-]"
+_SIGN: Final = "[=+@\uff1d\uff0b\uff20\uff0d-]"
 """East Asian versions of Excel also accept the full-width signs."""
+_FORMULA: Final = f"[ \t\r\n]*{_SIGN}"
+_SEPARATOR: Final = "[;\t\r\n]"
+_INNER_FORMULA: Final = f'[ "]*{_SIGN}'
+"""The writer doubles a quote, which then reads as an empty quoted text at the start of a cell."""
+_ESCAPES: Final = (f"({_SEPARATOR})'('*{_INNER_FORMULA})", f"^()'('*{_FORMULA})")
 _HARMLESS: Final = "^[+-]([0-9.,]*([eE][+-]?[0-9]+)?%?|-+|(?i:inf|infinity))$"
 """Signed numbers must stay numbers, and dashes stand for missing values."""
 
 
 def escape_formulas(cells: Any) -> tuple[Any, int]:
     """Return (the text cells with formulas escaped, how many were escaped)."""
-    is_formula = pc.match_substring_regex(cells, f"^'*{_FORMULA}")
-    if not pc.any(is_formula).as_py():
+    if not pc.any(pc.match_substring_regex(cells, f"^'*{_FORMULA}|{_SEPARATOR}'*{_INNER_FORMULA}")).as_py():
         return cells, 0
-    is_formula = pc.and_not(is_formula, pc.match_substring_regex(cells, _HARMLESS))
-    return pc.if_else(is_formula, pc.binary_join_element_wise("'", cells, ""), cells), pc.sum(is_formula).as_py()
+    is_formula = pc.and_not(*(pc.match_substring_regex(cells, each) for each in (f"^'*{_FORMULA}", _HARMLESS)))
+    escaped = pc.if_else(is_formula, pc.binary_join_element_wise("'", cells, ""), cells)
+    escaped = pc.replace_substring_regex(escaped, f"({_SEPARATOR})('*{_INNER_FORMULA})", r"\1'\2")
+    return escaped, pc.sum(pc.not_equal(escaped, cells)).as_py()
 
 
 def unescape_formulas(cells: Any) -> Any:
     """The inverse of `escape_formulas`."""
-    if not pc.any(pc.starts_with(cells, "'")).as_py():
+    if not pc.any(pc.match_substring(cells, "'")).as_py():
         return cells
-    return pc.replace_substring_regex(cells, f"^'('*{_FORMULA})", r"\1")
+    for pattern in _ESCAPES:
+        cells = pc.replace_substring_regex(cells, pattern, r"\1\2")
+    return cells
 
 
 def unescape_formula(text: str) -> str:
     """`unescape_formulas` for a single text."""
-    return re.sub(f"^'(?='*{_FORMULA})", "", text)
+    for pattern in _ESCAPES:
+        text = re.sub(pattern, r"\1\2", text)
+    return text

@@ -8,9 +8,15 @@ from decimal import Decimal
 import openpyxl
 import pyarrow as pa
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from pyarrow import parquet
 
+from node.analytics.reports.format1.numbers import text_cell
+from node.analytics.reports.format1.report import Report, Table
+from node.analytics.reports.output import save
 from node.tables import TableError, file_source, open_rows, open_writer, with_categories, with_output_types
+from node.tables.formulas import escape_formulas, unescape_formula, unescape_formulas
 
 FORMULAS = ["=1+1", "@SUM(A1)", "+49 30 123", "-2+3", "-A1", "\uff1d1+1", '=HYPERLINK("a,b")', "'=1+1", "''-5"]
 HARMLESS = ["-5", "-1.5e-07", "+3", "-inf", "--", "'t Hooft", "a=b"]
@@ -56,6 +62,32 @@ def test_csv_escapes_formulas_and_the_reader_restores_them(tmp_path, type_):
     assert rows == [[text, "-1.5"] for text in (*(f"'{formula}" for formula in FORMULAS), *HARMLESS)]
     assert read_back(tmp_path / "out.csv") == {"=name": texts, "n": ["-1.5"] * len(texts)}
     assert f"before {len(FORMULAS) + 1} cells" in writer.notes[0]
+
+
+@pytest.mark.parametrize("separator", [";", "\t"])
+@pytest.mark.parametrize("writer", ["table", "report"])
+def test_csv_has_no_formula_when_it_is_split_at_another_separator(tmp_path, separator, writer):
+    texts = ["a;=3+3;b", "a\t=3+3\tb", "a\n@b", "a; +b;-c", 'a;"=3+3', "\t=1", "=a;=b", "a;'=b"]
+    path = tmp_path / "out.csv"
+
+    if writer == "table":
+        write(path, {"n": ["1"] * len(texts), texts[0]: texts})
+    else:
+        rows = tuple((text_cell("1"), text_cell(text)) for text in texts)
+        save(Report("", (Table("", ("n", texts[0]), rows),), facts=(("Cohort", texts[0]),)), path)
+
+    with path.open(newline="", encoding="utf-8") as file:
+        cells = [cell.lstrip(' "') for row in csv.reader(file, delimiter=separator) for cell in row]
+    assert [cell for cell in cells if cell.startswith(tuple("=+-@"))] == []
+    assert read_back(path)[texts[0]][0] == texts[0]
+
+
+@given(st.text("a1;\t\n '\"=-", max_size=8))
+def test_escaping_formulas_is_reversible(text):
+    escaped, count = escape_formulas(pa.array([text]))
+
+    assert unescape_formulas(escaped).to_pylist() == [text] == [unescape_formula(escaped[0].as_py())]
+    assert count == (escaped[0].as_py() != text)
 
 
 def test_csv_for_a_program_is_not_escaped(tmp_path):
