@@ -161,8 +161,7 @@ class Network:
         motions = (await self.members())["motions"]
         upgrades = (each for each in motions if each["kind"] == "upgrade" and not each["run_out"])
         versions: list[int] = [each["about"]["protocol"] for each in upgrades]
-        if _other_releases(status):
-            versions.append(protocol.SUPPORTED_BY_PEERS)
+        versions += _other_releases(status).values()
         return min([protocol.LATEST, *(version for version in versions if version > status["protocol"])])
 
     async def upgrade(self, version: int = protocol.LATEST) -> Vote:
@@ -175,7 +174,8 @@ class Network:
                 f"this version of Lepton supports protocol versions {protocol.FIRST} to {protocol.LATEST}, not "
                 f"{version}; install a Lepton that supports it before you vote"
             )
-        if version > protocol.SUPPORTED_BY_PEERS and (others := _other_releases(await self._session.client.status())):
+        supported = _other_releases(await self._session.client.status())
+        if others := [org for org, highest in supported.items() if highest < version]:
             self._session.say(
                 f"These members run another release of Lepton: {', '.join(others)}. Any that doesn't support protocol "
                 f"version {version} stops when the motion passes. To check, run: lepton doctor"
@@ -197,6 +197,11 @@ class Network:
         return Vote(outcome, pending)
 
 
-def _other_releases(status: Status) -> list[str]:
-    """The connected peers that report another release than this member's."""
-    return [peer["org"] for peer in status["peers"] if peer.get("software") not in (None, status["version"])]
+def _other_releases(status: Status) -> dict[str, int]:
+    """The connected peers with another release than this member's, and the protocol version they surely support."""
+    known = {release: version for version, release in protocol.RELEASES.items()}
+    return {
+        peer["org"]: known.get(software, protocol.SUPPORTED_BY_PEERS)
+        for peer in status["peers"]
+        if (software := peer.get("software")) is not None and software != status["version"]
+    }

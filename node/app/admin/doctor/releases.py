@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import PeerInfo, Snapshot
 from node.app.common.units import counted
-from node.ledger.protocol import LATEST
+from node.ledger.protocol import LATEST, RELEASES
 
-SECURITY_RELEASE = "0.4.0"
+SECURITY_RELEASE = "0.5.0"
 """The latest release with security fixes. All releases before 0.4.0 report 0.1.0."""
-PROTOCOL_RELEASE = "0.5.0"
+PROTOCOL_RELEASE = RELEASES[LATEST]
 """The first release that supports the latest protocol version."""
 
 _VERSION = re.compile(r"([0-9]{1,6})\.([0-9]{1,6})\.([0-9]{1,6})(?:\+[0-9a-z.]{1,12})?")
@@ -30,13 +30,15 @@ def protocol(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("protocol", Severity.PROBLEM, f"{message}; this Lepton supports up to {LATEST}", _INSTALL)
     elif current < LATEST:
         voters = votes.get(LATEST, ())
-        message += f"; an upgrade to version {LATEST} is pending (votes: {', '.join(voters) or 'none'})"
-        yield Finding("protocol", Severity.WARNING, message, _vote_advice(snapshot, snapshot.org in voters))
-    elif outdated := _older_than(_peers(snapshot), PROTOCOL_RELEASE):
+        pending = f"{message}; an upgrade to version {LATEST} is pending (votes: {', '.join(voters) or 'none'})"
+        if current == 3:
+            pending += ". Until then, studies cannot continue without an owner, and sites refuse some queries"
+        yield Finding("protocol", Severity.WARNING, pending, _vote_advice(snapshot, snapshot.org in voters))
+    if outdated := _older_than(_peers(snapshot), RELEASES[current]) if current in RELEASES else []:
         message += f", so members with older releases cannot vote or train: {_format_versions(outdated)}"
         advice = f"ask their operators to install Lepton {PROTOCOL_RELEASE} or later and restart their daemons"
         yield Finding("protocol", Severity.WARNING, message, advice)
-    else:
+    elif current == LATEST:
         yield Finding("protocol", Severity.OK, message)
     for version, voters in sorted(votes.items()):
         if version > max(current, LATEST):
@@ -63,9 +65,14 @@ def versions(snapshot: Snapshot) -> Iterator[Finding]:
         message = f"peers without the security fixes of {SECURITY_RELEASE}: {_format_versions(vulnerable)}"
         advice = (
             f"ask their operators to install Lepton {SECURITY_RELEASE} or later and restart their daemons, one member "
-            "at a time; until then, a job's other participants can make them run unapproved code, and any member "
-            "can download a continued job's model from them"
+            "at a time; until then, their withdrawals can be lost in an outage, and private jobs and studies can "
+            "reveal more of their data than they approved"
         )
+        if _older_than(vulnerable, "0.4.0"):
+            advice += (
+                ". Before 0.4.0, a job's other participants can also make them run unapproved code, and any member "
+                "can download a continued job's model from them"
+            )
         yield Finding("versions", Severity.WARNING, message, advice)
     if different := [peer for peer in known if peer.software != own and peer not in vulnerable]:
         message = f"this member runs {own}; others: {_format_versions(different)}"

@@ -286,8 +286,8 @@ TABLE = {
     "bug": (daemon(failures={"TaskEngine": "IndexError()"}), "daemon", P, "unexpected error in TaskEngine"),
     "data file": (daemon(failing_jobs={"3f9a": "rows.csv is missing"}), "training", P, "job 3f9a: rows.csv is missing"),
     "newer peer": (peers(bob={"software": "0.10.0"}), "versions", N, "bob 0.10.0"),
-    "vulnerable peer": (peers(bob={"software": "0.1.0"}), "versions", W, "security fixes of 0.4.0: bob 0.1.0"),
-    "peer left behind": (peers(bob={"software": "0.1.0"}), "protocol", W, "cannot vote or train: bob 0.1.0"),
+    "vulnerable peer": (peers(bob={"software": "0.4.0"}), "versions", W, "security fixes of 0.5.0: bob 0.4.0"),
+    "peer left behind": (peers(bob={"software": "0.4.0"}), "protocol", W, "cannot vote or train: bob 0.4.0"),
     "daemon not restarted": (daemon(version="0.1.0"), "versions", W, f"runs 0.1.0, but {__version__} is installed"),
 }
 
@@ -432,12 +432,12 @@ def test_an_unrecognized_peer_version_counts_as_vulnerable_and_is_not_quoted(sof
     findings = [found for found in examine(peers(bob={"software": software})) if found.area == "versions"]
 
     assert [(found.severity, found.says) for found in findings] == [
-        (W, "peers without the security fixes of 0.4.0: bob (unrecognized version)")
+        (W, "peers without the security fixes of 0.5.0: bob (unrecognized version)")
     ]
 
 
 VOTE = "vote for it: lepton network upgrade"
-THEN_VOTE = f"Lepton 0.4.0 or later, because older releases stop voting and training after the upgrade; then {VOTE}"
+THEN_VOTE = f"Lepton 0.5.0 or later, because older releases stop voting and training after the upgrade; then {VOTE}"
 
 
 @pytest.mark.parametrize(
@@ -445,10 +445,10 @@ THEN_VOTE = f"Lepton 0.4.0 or later, because older releases stop voting and trai
     [
         (HEALTHY, VOTE),
         (peers(bob={"software": "0.10.0"}), VOTE),
-        (peers(bob={"software": "0.1.0"}, dot={"software": "0.1.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
+        (peers(bob={"software": "0.4.0"}, dot={"software": "0.4.0"}), f"wait for bob, dot to run {THEN_VOTE}"),
         (daemon(version="0.1.0"), f"wait for ada to run {THEN_VOTE}"),
         (gone("cid", software=None), f"check that cid (offline) will run {THEN_VOTE}"),
-        (replace(HEALTHY, daemon=None), f"once every member runs Lepton 0.4.0 or later, {VOTE}"),
+        (replace(HEALTHY, daemon=None), f"once every member runs Lepton 0.5.0 or later, {VOTE}"),
     ],
 )
 def test_the_advice_on_a_protocol_upgrade_depends_on_the_members_versions(seen, advice):
@@ -458,4 +458,14 @@ def test_the_advice_on_a_protocol_upgrade_depends_on_the_members_versions(seen, 
 
 
 def test_a_new_protocol_version_names_its_release():
-    assert (LATEST, PROTOCOL_RELEASE) == (3, "0.4.0"), "update PROTOCOL_RELEASE together with PROTOCOL_VERSION"
+    assert (LATEST, PROTOCOL_RELEASE) == (4, "0.5.0"), "update RELEASES together with PROTOCOL_VERSION"
+
+
+@pytest.mark.parametrize(("software", "is_before_0_4"), [("0.1.0", True), ("0.4.0", False)])
+def test_at_protocol_3_only_releases_before_0_4_are_left_behind(software, is_before_0_4):
+    findings = examine(replace(peers(bob={"software": software}), ledger=replace(LEDGER, protocol=3)))
+
+    text = "\n".join(f"{found.says}: {found.advice}" for found in findings)
+    assert "version 4 is pending (votes: none). Until then, studies cannot continue without an owner" in text
+    assert "withdrawals can be lost" in text
+    assert ("cannot vote or train: bob" in text, "unapproved code" in text) == (is_before_0_4, is_before_0_4)
