@@ -1,4 +1,4 @@
-"""Daemons of the previous release and of this one work in one network and one job.
+"""Daemons of the previous release and of this one work in one network, one job and one study.
 
 The previous release is taken from git. The test lets the ledger advance one block at a time with `halt-at`, so the job
 is at the same point at each upgrade on any machine.
@@ -18,9 +18,11 @@ import psutil
 import pytest
 
 import node
+from node.analytics.spec.recipe import recipe_version
 from node.api import Member
 from node.app.admin.doctor import examine, gather
 from node.base.types import Digest
+from node.ledger.audit.query_record import read_query
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
@@ -29,7 +31,7 @@ from tests.tools.forking.client import LAUNCHER
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
-RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "cf12a14", "0.1.0", 2
+RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "05d26f6", "0.4.0", 3
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
 UPGRADES = (
     ("north", 2, Phase.COMMITTING),
@@ -38,6 +40,7 @@ UPGRADES = (
     ("west", 8, Phase.REDUCING),
 )
 """Who is upgraded, and at what point of the job. A default draft cannot stop early before round 10."""
+QUERIES = (("glm", "ill ~ age + ward", "--family", "binomial"), ("table1", "age", "ward", "--by", "ill"))
 WAIT_S = 150
 DEADLINE_MS = 900_000
 FOUND = f"""
@@ -193,9 +196,51 @@ class MixedNetwork:
             models.add(await asyncio.to_thread(Path(path).read_bytes))
         assert len(models) == 1
 
+    async def ask(self, org: str, query: tuple[str, ...], page: Path | None = None) -> dict:
+        """A query's result, without its id."""
+        await self.site.same_head()
+        result = json.loads(await self.lepton(org, "stats", *query, "--json", *(("--out", page) if page else ())))
+        return result | {"id": None}
+
+    async def verifies(self, org: str, page: Path) -> bool:
+        genesis = self.site.folder(org) / "genesis.json"
+        return json.loads(await self.lepton(org, "verify", page, "--genesis", genesis, "--json"))["holds"]
+
     async def doctor(self, area: str) -> str:
         findings = examine(await gather(self.site.folder(PROPOSER)))
         return "\n".join(f"{finding.says}: {finding.advice}" for finding in findings if finding.area == area)
+
+
+async def open_a_study(network: MixedNetwork) -> list[dict]:
+    """Return the results of `QUERIES` while all members run the previous release."""
+    draft, analysts = network.site.root / "study.toml", ("--analyst", PROPOSER, "--analyst", LAGGARD)
+    await network.lepton(PROPOSER, "study", "new", network.rows(PROPOSER), "--out", draft, *analysts)
+    id_ = json.loads(await network.lepton(PROPOSER, "study", "propose", draft, "--yes", "--json"))["transaction"]
+    await network.site.same_head()
+    await asyncio.gather(
+        *(network.lepton(org, "study", "approve", id_, "--data", network.rows(org), "--yes") for org in ORGS)
+    )
+    return [await network.ask(PROPOSER, query) for query in QUERIES]
+
+
+async def query_both_releases(network: MixedNetwork, expected: list[dict]) -> None:
+    """Each release asks a query that both answer, and saves a page that the other verifies."""
+    for analyst, reader, query, result in zip((LAGGARD, PROPOSER), (PROPOSER, LAGGARD), QUERIES, expected, strict=True):
+        page = network.site.root / f"{analyst}.html"
+        assert await network.ask(analyst, query, page) == result
+        assert await network.verifies(reader, page)
+
+
+async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> None:
+    page = network.site.root / "upgraded.html"
+    for query, result in zip(QUERIES, expected, strict=True):
+        assert await network.ask(PROPOSER, query, page) == result
+        assert await network.verifies(LAGGARD, page)
+    async with Member(network.site.folder(PROPOSER)) as member:
+        ids = [Digest(bytes.fromhex(query["id"])) for query in await member.stats.list()]
+    with network.site.reading(PROPOSER) as reader:
+        versions = [recipe_version(read_query(reader, id_).proposed.terms.recipe) for id_ in ids]
+    assert versions == [2, 2, 1, 1, 1, 1]
 
 
 async def upgrade_during_a_secure_job(network: MixedNetwork) -> str:
@@ -243,7 +288,7 @@ async def propose_to_the_previous_release(network: MixedNetwork, finished: str) 
 
 async def vote_without_the_laggard(network: MixedNetwork) -> None:
     site = network.site
-    assert f"security fixes of 0.4.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
+    assert f"security fixes of 0.5.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
     assert f"wait for {LAGGARD} to run" in await network.doctor("protocol")
     for org in ORGS[:-1]:
         assert {status["protocol"] for status in (await site.same_head()).values()} == {RELEASE_PROTOCOL}
@@ -256,7 +301,7 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
     assert "install a newer Lepton" in before[LAGGARD]["unfit_because"]
     assert f"cannot vote or train: {LAGGARD}" in await network.doctor("protocol")
 
-    # The others go on, with the new rules.
+    # The others go on without it.
     async with Member(site.folder(PROPOSER)) as member:
         proposed = await member.jobs.propose(site.root / "old.toml")
     await site.catch_up(PROPOSER, PROPOSER)
@@ -272,10 +317,13 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
     assert after[LAGGARD]["head_digest"] in await network.lepton(LAGGARD, "chain", "verify")
 
 
-async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_then_vote(network):
+async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study_and_then_vote(network):
     await network.start()
 
+    results = await open_a_study(network)
     finished = await upgrade_during_a_secure_job(network)
     await network.install(LAGGARD, old=True)
+    await query_both_releases(network, results)
     await propose_to_the_previous_release(network, finished)
     await vote_without_the_laggard(network)
+    await query_after_the_vote(network, results)

@@ -34,6 +34,8 @@ RELEASED_HEADS = {
 }
 """What release cf12a14 returns from `history_with_future_calls`, by protocol version and seed. Never recompute them
 with later code."""
+RELEASED_HEADS_3 = ("e15238bc5f526a49", "3c309b285782b194", "88cfb9f12bdf95b5", "9d999150c8815dc6")
+"""The same from release 05d26f6 at version 3, by seed."""
 
 
 def replay(society):
@@ -134,6 +136,11 @@ def test_before_version_3_blocks_and_the_mempool_match_the_previous_release(vers
 
     assert head == RELEASED_HEADS[version, seed]
     assert rejection == ("unknown-method", "The contract has no method of this name.")
+
+
+@pytest.mark.parametrize(("seed", "head"), list(enumerate(RELEASED_HEADS_3)))
+def test_at_version_3_blocks_match_the_release_that_introduced_it(seed, head):
+    assert history_with_future_calls(seed, 3) == (head, None)
 
 
 def test_the_mempool_says_to_upgrade_for_a_method_of_version_2():
