@@ -17,7 +17,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_choice import current_study, latest_versions, plan_of, short
+from node.api.study_choice import OPEN, current_study, latest_versions, plan_of, short
 from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.operator import DaemonRefused, Outcome, topics
@@ -122,6 +122,7 @@ class Studies:
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
+        options.pop("allow_without_me", None)
         async with self._approval(study, data, **options) as (review, _):
             return review
 
@@ -139,10 +140,13 @@ class Studies:
         drop_incomplete: Sequence[str] = (),
         drop_undeclared: Sequence[str] = (),
         trim_cohorts: bool | None = None,
+        include: Sequence[str] = (),
+        allow_without_me: bool = False,
     ) -> Outcome:
         """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
 
-        Without data, an amendment reuses the data and the options of the study that it amends.
+        An amendment's confirmation lists the changes since the last version that this member approved. Without data,
+        it reuses that approval's options and exactly its data. Omitted columns stay omitted even with other data.
 
         Args:
             study: The study's id or a unique prefix.
@@ -157,15 +161,20 @@ class Studies:
             drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
             drop_undeclared: Columns whose rows with an undeclared level are dropped from the whole study.
             trim_cohorts: False vetoes a cohort that would isolate a few rows. By default, it loses a few more rows.
+            include: Columns that an earlier approval omitted, and that queries may now use.
+            allow_without_me: Permanently allow the other owners to query the same tables without this member.
+                Comparing the results reveals its sums, which can be a single row's values. Needs protocol version 4.
 
         Raises:
             DaemonRefused: The data doesn't fit the plan, or has a suspected missing code that is neither declared nor
-                confirmed, or is too similar to a version that another study uses. The message lists each problem with
-                its remedy.
+                confirmed, or is too similar to a version that another study uses, or was pooled with an owner that the
+                study leaves out without its consent. The message lists each problem with its remedy.
         """
         from node.api.study_text import disclosures
 
         details = await self.get(study)
+        if allow_without_me:
+            await self._require_consent_possible(details)
         async with self._approval(
             details["id"],
             data,
@@ -178,6 +187,7 @@ class Studies:
             drop_incomplete=drop_incomplete,
             drop_undeclared=drop_undeclared,
             trim_cohorts=trim_cohorts,
+            include=include,
         ) as (review, submit):
             if review["problems"]:
                 raise DaemonRefused("\n".join(review["problems"]))
@@ -186,9 +196,13 @@ class Studies:
                 ("incomplete columns", ", ".join(review["incomplete"]) or "none"),
             )
             words = f"Approve study {short(details['id'])} and answer its queries with your data?"
-            notes = (*review["notes"], *disclosures(details))
+            allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
+            notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
             self._session.confirm(Question(published, "your approval", words=words, notes=notes))
-            return accepted(await submit())
+            outcome = accepted(await submit())
+        if allow_without_me:
+            await self._allow_without(details)
+        return outcome
 
     async def amend(
         self,
@@ -218,7 +232,7 @@ class Studies:
             file: An edited study file. The other arguments apply to it.
             data: A table whose levels and resolutions to add, after confirmation.
             read_as: Overrides for parsing `data`.
-            without: Data owners to leave out of a study that has ended.
+            without: Data owners to leave out of a study that has ended. After any query, they must have consented.
             cohort: The name of a cohort to add.
             where: Its conditions, such as `age >= 65`.
             complete: The columns in which it has no missing values.
@@ -232,7 +246,7 @@ class Studies:
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
-        from node.api.study_text import changes
+        from node.app.formats.plan_changes import changes
         from node.app.formats.studyfile import read_study_file
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
@@ -251,6 +265,10 @@ class Studies:
                 plan, notes = await run_in_thread(partial(fit_to_data, plan, file_source(path), parse_read_as(read_as)))
         plan = amend(plan, cohort=cohort, where=where, complete=complete, exposures=exposures)
         terms = await self._terms(base.model_copy(update={"plan": plan, "owners": owners}), details["id"])
+        exposed = [org for org in details["owners"] if org not in (*terms.owners, *details["allow_without"])]
+        if exposed and details["used"]:
+            protocol = (await session.client.status())["protocol"]
+            raise InvalidArgument(studies.consent_needed(parse_digest(details["id"], "study"), exposed, protocol))
         changed = [] if details["plan"] is None else changes(plan_of(details), plan)
         if data is not None:
             if not changed and file is None:
@@ -265,11 +283,39 @@ class Studies:
         id_ = await self._session.find("study", study)
         return await self._session.submit(studies.CONTRACT, "refuse", studies.Refuse(id_, why))
 
-    async def withdraw(self, study: str, why: str = "") -> Outcome:
-        """End a study as a data owner or its proposer. The others can continue with an amendment."""
+    async def withdraw(self, study: str, why: str = "", *, allow_without_me: bool = False) -> Outcome:
+        """End a study as a data owner or its proposer.
+
+        Once it has had queries, the others may query the same tables without this member only with its consent.
+
+        Args:
+            study: The study's id or a unique prefix.
+            why: The reason, which all members can read.
+            allow_without_me: Give that consent permanently, also if the study has already ended. Comparing the results
+                reveals this member's sums, which can be a single row's values. Needs protocol version 4.
+        """
         check_reason(why)
+        if allow_without_me:
+            details = await self.get(study)
+            await self._require_consent_possible(details)
+            if details["state"] in OPEN:
+                await self.withdraw(details["id"], why)
+            return await self._allow_without(details)
         id_ = await self._session.find("study", study)
         return await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
+
+    async def _require_consent_possible(self, study: Study) -> None:
+        if self._session.settings.org not in study["owners"]:
+            raise InvalidArgument("--allow-without-me applies only to the study's data owners; omit it")
+        if (await self._session.client.status())["protocol"] < studies.CONSENT_SINCE:
+            raise InvalidArgument(
+                f"--allow-without-me needs protocol version {studies.CONSENT_SINCE}; omit it, or first run: "
+                "lepton network upgrade"
+            )
+
+    async def _allow_without(self, study: Study) -> Outcome:
+        consent = studies.AllowWithout(parse_digest(study["id"], "study"))
+        return await self._session.submit(studies.CONTRACT, "allow-without", consent)
 
     async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
         session = self._session
@@ -307,6 +353,7 @@ class Studies:
         data_set: str = "",
         basis: str = "",
         read_as: Sequence[str] = (),
+        include: Sequence[str] = (),
         **options: Any,
     ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
         """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
@@ -332,7 +379,7 @@ class Studies:
             selection: dict[str, Any] = {
                 "data_set": name,
                 "basis": parse_digest(basis, "request") if basis else b"",
-                "choices": choices.model_dump(mode="json"),
+                "choices": choices.model_dump(mode="json") | ({"include": [*include]} if include else {}),
                 "read_as": read_as,
             }
             review = await session.client.review_study(id_, file, **selection)

@@ -1,13 +1,11 @@
 """Describes studies and queries for the command line and the dashboard."""
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from node.analytics.spec.names import listed
-from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
@@ -19,6 +17,14 @@ _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")
 _OPTIONS = ("time", "event", "event_level", "by", "family", "ties", "cohort")
 _HIDDEN_SITES_MIN = 3
+WITHOUT_ALLOWED = (
+    "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
+    "Comparing those results with earlier ones reveals your sums, which can be a single row's values."
+)
+WITHOUT_DENIED = (
+    "Once the study has had queries, the other owners may not query the same tables without you, even after you "
+    "withdraw, because comparing the results can reveal your single rows. To allow it, pass --allow-without-me."
+)
 
 
 def query_text(fields: Mapping[str, Any] | None) -> str:
@@ -52,6 +58,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("amends", short(study["amends"] or "")),
         ("proposer", study["proposer"]),
         ("data owners", ", ".join(_owner(study, org) for org in study["owners"])),
+        ("may be left out", ", ".join(study["allow_without"])),
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
@@ -61,59 +68,22 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
     return [(label, text) for label, text in rows if text]
 
 
-def column_rows(plan: Plan) -> list[tuple[str, str]]:
-    """Each column's name and definition."""
-    return [(name, "; ".join(_definition(column))) for name, column in plan.columns.items()]
-
-
-def cohort_rows(plan: Plan) -> list[tuple[str, str]]:
-    """Each cohort's name and definition."""
-    return [
-        (
-            name,
-            "; ".join([*own.where, *([f"complete in {', '.join(own.complete)}"] * bool(own.complete))]) or "all rows",
-        )
-        for name, own in plan.cohorts.items()
-    ]
-
-
-def disclosures(study: Study) -> list[str]:
-    """What the others learn if an owner approves the study."""
+def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
+    """What the others learn if an owner approves the study, and allows queries without it or not."""
     lines = [
         f"Your daemon will answer up to {study['quota']:,} queries from {', '.join(study['analysts'])} without asking. "
         "To end that, run: lepton study withdraw " + short(study["id"]),
-        "An analyst that is no data owner gets only each query's result. Two results together can reveal a row's "
-        "values: this is not differential privacy.",
+        "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
+        "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "
+        "of 300 rows, to an analyst who knew six covariates. Approve only analysts that you would trust with the rows.",
         "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
         "It can also send false counts to pass the rules on pooled rows.",
     ]
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
+    if len(study["owners"]) > 1:
+        lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED)
     return lines
-
-
-def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
-    """What an amendment changes in the plan, as labels and values."""
-    rows = [
-        (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
-        for name in ("k", "per_site_rules")
-        if getattr(old, name) != getattr(new, name)
-    ]
-    for what, before, after in (
-        ("column", dict(column_rows(old)), dict(column_rows(new))),
-        ("cohort", dict(cohort_rows(old)), dict(cohort_rows(new))),
-    ):
-        rows += [
-            (f"{what} {name}", f"{text} (was: {before[name]})" if name in before else text)
-            for name, text in after.items()
-            if before.get(name) != text
-        ]
-        rows += [(f"{what} {name}", "removed") for name in before if name not in after]
-    for name, column in new.columns.items():
-        if isinstance(column, NumericColumn) and isinstance(earlier := old.columns.get(name), NumericColumn):
-            rows += _point_changes(f"cuts of {name}", earlier.cuts, column.cuts)
-            rows += _point_changes(f"survival times of {name}", earlier.time_grid, column.time_grid)
-    return rows
 
 
 def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
@@ -123,29 +93,5 @@ def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
     return [(label, f"{after[label]} (was: {before[label]})") for label in labels if before[label] != after[label]]
 
 
-def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> list[tuple[str, str]]:
-    """A definition shows only the first and last points, but moving any point slightly can isolate a row."""
-    parts = [
-        f"{verb} {listed(f'{point:.15g}' for point in sorted(points))}"
-        for verb, points in (("adds", {*new} - {*old}), ("removes", {*old} - {*new}))
-        if points
-    ]
-    return [(label, "; ".join(parts))] if old and parts else []
-
-
 def _owner(study: Study, org: str) -> str:
     return f"{org} ({counted(study['sites'][org]['rows'], 'row')})" if org in study["sites"] else org
-
-
-def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
-    if isinstance(column, CategoricalColumn):
-        yield f"levels {', '.join(column.levels)}"
-    else:
-        yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:g}"
-        for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
-            if points:
-                yield f"{counted(len(points), noun)} from {points[0]:g} to {points[-1]:g}"
-        if column.exposure:
-            yield "exposure"
-    if column.missing:
-        yield f"missing: {', '.join(column.missing)}"

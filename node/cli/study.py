@@ -36,6 +36,14 @@ commands = typer.Typer(
 StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
 OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
 Force = Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")]
+AllowWithoutMe = Annotated[
+    bool,
+    typer.Option(
+        "--allow-without-me",
+        help="Permanently allow the other owners to query the same tables without you. Comparing the results reveals "
+        "your sums, which can be a single row's values. By default, they may not.",
+    ),
+]
 WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
 
 
@@ -128,6 +136,7 @@ def approve(
     missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "A missing code that only your data has.")] = None,
     real: Real = None,
     omit: Annotated[list[str] | None, _repeated("COLUMN", "Treat all of this column as missing.")] = None,
+    include: Annotated[list[str] | None, _repeated("COLUMN", "Cancel an earlier approval's --omit.")] = None,
     drop_incomplete: Annotated[
         list[str] | None, _repeated("COLUMN", "Drop the rows that lack this column from the whole study.")
     ] = None,
@@ -142,6 +151,7 @@ def approve(
         ),
     ] = None,
     read_as: ReadAs = None,
+    allow_without_me: AllowWithoutMe = False,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -153,7 +163,8 @@ def approve(
     It stops if a value looks like an undeclared missing code, until you pass --missing or --real. It also stops if
     the data set differs in fewer than k rows from a version that another study uses.
 
-    For an amendment, omit the data to reuse that of your earlier approval, with its options.
+    For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
+    that approval's data and options. If you name the data, only --omit carries over.
 
     Example: lepton study approve 5be1 --data rows.csv
     """
@@ -167,12 +178,14 @@ def approve(
         "drop_incomplete": drop_incomplete or (),
         "drop_undeclared": drop_undeclared or (),
         "trim_cohorts": trim_cohorts,
+        "include": include or (),
+        "allow_without_me": allow_without_me,
     }
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
         details = await member.studies.get(study)
         if not (json or yes):
-            await _print_plan(member, details)
+            _print_plan(details)
         outcome = await member.studies.approve(details["id"], data, **options)
         return outcome, await member.studies.get(details["id"])
 
@@ -205,7 +218,9 @@ def amend(
     k: Annotated[
         int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
     ] = None,
-    without: Annotated[list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn.")] = None,
+    without: Annotated[
+        list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn and consents.")
+    ] = None,
     read_as: ReadAs = None,
     yes: Yes = False,
     json: Json = False,
@@ -264,17 +279,30 @@ def refuse(
 
 @commands.command()
 def withdraw(
-    context: typer.Context, study: StudyId, why: Annotated[str, typer.Option(help=WHY_HELP)] = "", json: Json = False
+    context: typer.Context,
+    study: StudyId,
+    why: Annotated[str, typer.Option(help=WHY_HELP)] = "",
+    allow_without_me: AllowWithoutMe = False,
+    json: Json = False,
 ) -> None:
     """End your part in a study, as a data owner or its proposer.
 
-    This ends the study, because the same query with and without your rows would reveal your sums. The others can
-    continue with an amendment.
+    This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
+    queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
+    approved.
 
     Example: lepton study withdraw 5be1
     """
-    done = f"Withdrew from study {study[:8]}, which has ended."
-    publish(context.obj, lambda member: member.studies.withdraw(study, why), json=json, done=done)
+    # Imported lazily: it builds the models of all queries.
+    from node.api.study_text import WITHOUT_ALLOWED, WITHOUT_DENIED
+
+    choice = WITHOUT_ALLOWED if allow_without_me else f"{WITHOUT_DENIED} Consent that you gave earlier still applies."
+    publish(
+        context.obj,
+        lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),
+        json=json,
+        done=f"Withdrew from study {study[:8]}, which has ended.\n{choice}",
+    )
 
 
 @commands.command(name="list")
@@ -320,16 +348,13 @@ def show(
         print_note(f"Wrote {out}. To propose your edits, run: lepton study amend --file {shlex.quote(str(out))}")
         return
 
-    async def get(member: Member) -> Study:
-        details = await member.studies.get(study)
-        if not json:
-            await _print_plan(member, details)
-        return details
-
-    details = call_member(context.obj, get)
+    details = call_member(context.obj, lambda member: member.studies.get(study))
     if json:
         print_json(details)
         return
+    _print_plan(details)
+    if details["compared_with"] is not None and details["state"] == "proposed":
+        print_table(f"changes to study {details['compared_with'][:8]}", ["", ""], details["changes"] or [("none", "")])
     if details["queries"]:
         print_table(
             "queries", ["id", "asked", "analyst", "query", "outcome"], list(map(_query_row, details["queries"]))
@@ -339,11 +364,12 @@ def show(
         print_note(note)
 
 
-async def _print_plan(member: Member, study: Study) -> None:
+def _print_plan(study: Study) -> None:
     # Imported lazily: they build the models of all queries.
     from node.analytics.spec.plan import Cohort
     from node.api.study_choice import plan_of
-    from node.api.study_text import changes, cohort_rows, column_rows, term_changes, term_rows
+    from node.api.study_text import term_rows
+    from node.app.formats.plan_changes import cohort_rows, column_rows
 
     print_table(study["name"], ["", ""], term_rows(study))
     if study["plan"] is None:
@@ -360,11 +386,6 @@ async def _print_plan(member: Member, study: Study) -> None:
             ("complete_COLUMN", f"complete in COLUMN, for each of: {', '.join(map(single.__getitem__, plain))}")
         )
     print_table("cohorts", ["", ""], cohorts)
-    if study["amends"] is not None and study["state"] == "proposed":
-        earlier = await member.studies.get(study["amends"])
-        if earlier["plan"] is not None:
-            rows = [*term_changes(earlier, study), *changes(plan_of(earlier), plan)]
-            print_table(f"changes to study {earlier['id'][:8]}", ["", ""], rows or [("none", "")])
 
 
 def _query_row(query: QuerySummary) -> tuple[str, ...]:

@@ -82,6 +82,12 @@ class Study(StudySummary):
     queries: list[QuerySummary]
     notes: list[str]
     """What this member's operator should know: the notes of its approval, and what stops queries here."""
+    allow_without: list[str]
+    """The members that let the other owners query their tables without them."""
+    compared_with: str | None
+    """The version that an amendment's `changes` refer to: at a data owner, the last one that it approved."""
+    changes: list[list[str]]
+    """Each change as a label and a text."""
 
 
 class StudyReview(TypedDict):

@@ -13,7 +13,6 @@ from node.analytics.reports.format1.render.page import body
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
 from node.api import Member
 from node.api.shapes import Study
-from node.api.study_text import changes, term_changes
 from node.base.errors import ExplainedError
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.i18n import Translations, language_of
@@ -41,7 +40,6 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "study": study,
             "org": org,
             "plan": plan,
-            "changes": await _changes(member, study),
             "columns": [(name, column, "; ".join(_describe(column, translate))) for name, column in columns.items()],
             "approval": await _approval(member, request.app.state.folder, study, org) if is_operator else None,
             # Notes may quote the member's data.
@@ -64,16 +62,6 @@ async def query_detail(member: Member, request: Request) -> PageData:
         else:
             facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
     return PageData("query.html", "Query", facts, is_live=facts["report"] is None)
-
-
-async def _changes(member: Member, study: Study) -> list[tuple[str, str]]:
-    """What an amendment changes."""
-    if study["amends"] is None:
-        return []
-    earlier = await member.studies.get(study["amends"])
-    if earlier["plan"] is None or study["plan"] is None:
-        return []
-    return [*term_changes(earlier, study), *changes(parse_plan(earlier["plan"]), parse_plan(study["plan"]))]
 
 
 async def _approval(member: Member, folder: Path, study: Study, org: str) -> dict[str, Any] | None:

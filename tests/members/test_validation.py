@@ -14,6 +14,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
 from node.learning.evaluation.predict import predict
 from node.learning.spec.job import JobSpec
+from node.ledger.contracts import studies
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from tests.tools.sharing import client
@@ -90,6 +91,7 @@ async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
         changed = await net.ended(await net.ask(query))
         assert "m2 refused: The data that it approved has changed" in changed["reason"]
 
+        await net.submit("m2", studies.CONTRACT, "allow-without", studies.AllowWithout(net.id))
         await net.start(kinds=("validate",), owners=("m1", "m3"))
         subset = await net.ended(await net.ask(query))
         assert "the members that trained it: m1, m2, m3" in subset["reason"]
@@ -154,6 +156,7 @@ async def test_trees_are_validated_like_other_models():
         assert result["auc"] == pytest.approx(roc_auc_score(labels, scores))
         assert result["brier"] == pytest.approx(brier_score_loss(labels, scores), rel=1e-6)
 
+        await net.submit("m2", studies.CONTRACT, "allow-without", studies.AllowWithout(net.id))
         await net.start(kinds=("validate",), owners=("m1", "m3"))
         subset = await net.ended(await net.ask(query))
         assert "the members that trained it: m1, m2, m3" in subset["reason"]

@@ -40,7 +40,7 @@ class StudyRecords:
     """The files, in the folder of approvals. Methods block, and raise `AnalyticsError` and `OSError`."""
 
     def __init__(self, folder: Path, sealer: Sealer) -> None:
-        self._folder = folder
+        self.folder = folder
         self._sealer = sealer
 
     def choices(self, study: Digest, data: Digest) -> StudyChoices:
@@ -66,15 +66,15 @@ class StudyRecords:
 
     def _read(self, kind: type[T], name: str) -> T | None:
         try:
-            return decode(kind, self._sealer.open(name, (self._folder / name).read_bytes()))
+            return decode(kind, self._sealer.open(name, (self.folder / name).read_bytes()))
         except FileNotFoundError:
             return None
         except (DecodeError, FileError) as error:
             raise AnalyticsError(f"approvals/{name} is damaged: restore it from a backup") from error
 
     def _write(self, name: str, content: bytes) -> None:
-        make_private_folder(self._folder)
-        write_atomically(self._folder / name, self._sealer.seal(name, content), mode=PRIVATE_MODE)
+        make_private_folder(self.folder)
+        write_atomically(self.folder / name, self._sealer.seal(name, content), mode=PRIVATE_MODE)
 
 
 def _choices_name(study: Digest, data: Digest) -> str:

@@ -129,10 +129,11 @@ def audited_payload(transaction: Transaction, receipt: Receipt) -> Any:
     """The part of a transaction's payload that an audit reads; None if there is none."""
     body = transaction.body
     payload = payload_of(body.contract, body.method, body.payload)
-    if isinstance(payload, privacy.SetPersonBudget):
+    is_unknown = receipt.code in ("unknown-method", "unknown-contract")
+    if is_unknown and isinstance(payload, privacy.SetPersonBudget | studies.AllowWithout):
         # Before its protocol version, the method is unknown, and releases without it must derive the same audit.
-        return None if receipt.code in ("unknown-method", "unknown-contract") else payload.budget
-    return payload
+        return None
+    return payload.budget if isinstance(payload, privacy.SetPersonBudget) else payload
 
 
 def payload_of(contract: str, method: str, payload: bytes) -> Any:

@@ -1,6 +1,6 @@
 """What an owner is shown of an amendment."""
 
-from node.api.study_text import changes
+from node.app.formats.plan_changes import changes
 from tests.tools.site_tables import NUMERIC, plan_of
 
 
@@ -11,3 +11,12 @@ def test_amendment_shows_a_moved_inner_cut_and_the_earlier_k():
         ("k", "3 (was: 5)"),
         ("cuts of age", "adds '51'; removes '50'"),
     ]
+
+
+def test_amendment_shows_every_moved_cut_at_full_precision():
+    cuts = tuple(map(float, range(40)))
+    moved = (cuts[0], *(cut + 0.5 for cut in cuts[1:-2]), 38.00000000000001, cuts[-1])
+
+    ((_, text),) = changes(*(plan_of({"age": NUMERIC | {"cuts": points}}) for points in (cuts, moved)))
+
+    assert all(f"'{cut}'" in text for cut in moved[1:-1])

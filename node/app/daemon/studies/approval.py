@@ -2,18 +2,26 @@
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
-from pydantic import ValidationError
+from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.studies.amendments import (
+    approved_versions,
+    as_options,
+    baseline,
+    carried_choices,
+    lost_drops,
+    merged,
+    spellings,
+    study_changes,
+)
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
@@ -38,6 +46,8 @@ from node.programs.extra_files import digest_of
 _RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
 """Releases with folder format 1 reject these."""
 _VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
+_COLUMNS = TypeAdapter(tuple[str, ...])
+_CHOOSE_AGAIN = "to choose your data and options again, pass --data FILE or --dataset NAME"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +58,9 @@ class _Chosen:
     used: tuple[Used, ...]
     choices: Choices
     read_as: tuple[str, ...]
+    notes: tuple[str, ...] = ()
+    expected: Digest | None = None
+    """The SHA-256 that a reused file must still have."""
 
     @property
     def name(self) -> str:
@@ -130,12 +143,60 @@ class StudyApprovals:
             )
 
     async def _choose(self, study: StudyView, options: StudyOptions) -> _Chosen:
+        fields = dict(options.choices)
         try:
-            choices = Choices.model_validate(options.choices)
+            include = _COLUMNS.validate_python(fields.pop("include", ()))
+            added = Choices.model_validate(fields)
         except ValidationError as error:
             raise OperatorRefusal(f"invalid choices: {describe_errors(error)}") from error
-        if not options.data and not options.data_set:
-            options, choices = await self._inherited(study, options, choices)
+        plan, versions = plan_of(study), approved_versions(self._state, self._org, study)
+        for name in include:
+            plan.column(name)
+        stored = [await asyncio.to_thread(self._stored, version, options) for version in versions]
+        earlier = [
+            (plan_of(version), Choices.model_validate_json(own.choices))
+            for version, own in zip(versions, stored, strict=True)
+            if own is not None
+        ]
+        carried, last = carried_choices(earlier, plan), stored[0] if stored else None
+        hints = () if last is None else last.read_as
+        if options.data or options.data_set:
+            # The other options describe the earlier table.
+            chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
+        elif last is None:
+            raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
+        elif lost := lost_drops(earlier[0][1], plan):
+            raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
+        else:
+            read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
+            chosen = await self._reuse(
+                study, versions[0], last, replace(options, read_as=read_as), merged(carried, added)
+            )
+        # A plan may have two spellings of one column of the table.
+        omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
+        omit = tuple(name for name in omitted if name in added.omit or name not in include)
+        choices = chosen.choices.model_copy(update={"omit": omit})
+        before, now = as_options(carried, hints), as_options(choices, chosen.read_as)
+        notes = [
+            f"{label}: {' '.join(texts)}"
+            for label, texts in (
+                ("these options of your earlier approval still apply", [text for text in before if text in now]),
+                ("WARNING: these options no longer apply", [text for text in before if text not in now]),
+            )
+            if texts
+        ]
+        return replace(chosen, choices=choices, notes=tuple(notes))
+
+    def _stored(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
+        """Naming the data again is the remedy for a lost record. Blocking."""
+        try:
+            return self._data.choices(version)
+        except AnalyticsError as error:
+            if options.data or options.data_set:
+                return None
+            raise OperatorRefusal(f"cannot reuse your earlier approval ({error}); {_CHOOSE_AGAIN}") from error
+
+    async def _select(self, study: StudyView, options: StudyOptions, choices: Choices) -> _Chosen:
         if options.data_set:
             versioned = _VERSIONED.fullmatch(options.data_set)
             data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
@@ -148,25 +209,35 @@ class StudyApprovals:
         committed = await asyncio.to_thread(commit_file, path, options.data, self._entropy.bytes(SALT_BYTES))
         return _Chosen(committed, (), choices, options.read_as)
 
-    async def _inherited(self, study: StudyView, options: StudyOptions, added: Choices) -> tuple[StudyOptions, Choices]:
-        """The data and choices of this member's last approval of a study that this one amends."""
-        if (earlier := self._last_approved(study)) is None:
-            raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
-        stored, approval = await asyncio.to_thread(self._data.choices, earlier), earlier.approval_of(self._org)
+    async def _reuse(
+        self, study: StudyView, earlier: StudyView, stored: StudyChoices, options: StudyOptions, choices: Choices
+    ) -> _Chosen:
+        """Select exactly the data of an earlier approval."""
+        approval = earlier.approval_of(self._org)
         assert approval is not None
         match await asyncio.to_thread(read_selection, self._folder.approvals, earlier.id, approval.data):
             case FileCommitment(path=path):
                 options = replace(options, data=path)
-            case SelectedDataSet(data=data):
-                options = replace(options, data_set=data)
+            case SelectedDataSet(data=data, number=number):
+                basis = next((used.basis for used in approval.used if used.basis), b"")
+                options = replace(options, data_set=f"{data}@{number}", basis=basis)
             case _:
-                raise OperatorRefusal("the record of the earlier approval is missing; pass --data or --dataset")
-        choices = _merged(Choices.model_validate_json(stored.choices), added, plan_of(study))
-        return replace(options, read_as=options.read_as or stored.read_as), choices
+                raise OperatorRefusal(f"the record of the earlier approval is missing; {_CHOOSE_AGAIN}")
+        try:
+            chosen = await self._select(study, options, choices)
+        except OperatorRefusal as error:
+            raise OperatorRefusal(f"{error}\nThat is the data of your earlier approval; {_CHOOSE_AGAIN}") from error
+        if isinstance(chosen.selection, FileCommitment):
+            chosen = replace(chosen, expected=stored.sha256)
+        elif chosen.commitment != approval.data:
+            raise OperatorRefusal(f"{options.data_set} is not the version that you approved; {_CHOOSE_AGAIN}")
+        return chosen
 
     async def _review(self, study: StudyView, chosen: _Chosen) -> tuple[StudyReview, StudyChoices]:
         path = await self._path(study, chosen)
         sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
+        if chosen.expected not in (None, sha256):
+            raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; {_CHOOSE_AGAIN}")
         # Older releases reject a field that they don't know, even if it is empty.
         choices = chosen.choices.model_dump_json(exclude_defaults=True).encode()
         stored = StudyChoices(sha256, choices, chosen.read_as, ())
@@ -181,14 +252,16 @@ class StudyApprovals:
         }
         purpose, time_ms = study.terms.purpose, head(self._state).time_ms
         refusal = studies.why_not_used(self._state, chosen.used, self._org, purpose, time_ms=time_ms)
-        if why := self._data.why_not(study) or (refusal and refusal.reason):
+        why = self._data.why_not(study) or (refusal and refusal.reason)
+        if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
         try:
             loaded, history = await self._data.review(study, path, stored)
         except AnalyticsError as error:
             return review | {"problems": [str(error)]}, stored
         problems, warnings = await self._check_versions(study, chosen, path, stored)
-        notes = (*loaded.notes, *warnings, *await self._comparison_notes(study, sha256, history))
+        warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
+        notes = (*self._change_notes(study), *chosen.notes, *loaded.notes, *warnings)
         review |= {
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
@@ -232,6 +305,12 @@ class StudyApprovals:
             return self._folder.root / chosen.selection.path
         return await self._rows.choose(study.id, chosen.selection)
 
+    def _change_notes(self, study: StudyView) -> list[str]:
+        if (earlier := baseline(self._state, self._org, study)) is None:
+            return []
+        lines = [f"{label}: {text}" for label, text in study_changes(earlier, study)] or ["none"]
+        return [f"changes since study {earlier.id.hex()[:8]}: {line}" for line in lines]
+
     async def _comparison_notes(self, study: StudyView, sha256: Digest, history: History) -> list[str]:
         """What an analyst could learn by comparing this study's results with earlier ones."""
         notes = []
@@ -242,7 +321,7 @@ class StudyApprovals:
                 f"earlier queries pooled other data owners, so comparing results can reveal the sums of {names}; "
                 "each site therefore applies the cell rules to its own rows"
             )
-        earlier = self._last_approved(study)
+        earlier = next(iter(approved_versions(self._state, self._org, study)), None)
         if earlier is not None and earlier.asked:
             try:
                 is_same = (await asyncio.to_thread(self._data.choices, earlier)).sha256 == sha256
@@ -255,28 +334,7 @@ class StudyApprovals:
                 )
         return notes
 
-    def _last_approved(self, study: StudyView) -> StudyView | None:
-        while study.terms.amends is not None:
-            study = self._study(study.terms.amends)
-            if study.approval_of(self._org) is not None:
-                return study
-        return None
-
     def _study(self, id_: Digest) -> StudyView:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
-
-
-def _merged(earlier: Choices, added: Choices, plan: Plan) -> Choices:
-    """Both sets of choices, without the earlier ones about columns that the amendment has removed."""
-    fields: dict[str, Any] = added.model_dump()
-    for name, value in earlier.model_dump().items():
-        if isinstance(value, Mapping):
-            for column in filter(plan.columns.__contains__, value):
-                fields[name][column] = tuple(dict.fromkeys([*value[column], *fields[name].get(column, ())]))
-        elif isinstance(value, tuple):
-            fields[name] = tuple(dict.fromkeys([*filter(plan.columns.__contains__, value), *fields[name]]))
-        elif fields[name] is None:
-            fields[name] = value
-    return Choices.model_validate(fields)

@@ -8,6 +8,7 @@ from node.analytics.errors import AnalyticsError
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import resolve_id
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
+from node.app.daemon.studies.amendments import baseline, study_changes
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import StudyData
@@ -104,11 +105,15 @@ class StudyCalls:
         """A study with its `count` newest queries."""
         found = self._study(study)
         queries = studies.queries(view(state, studies.CONTRACT), found.id, count)
+        earlier = baseline(state, self.org, found)
         return {
             **study_summary(found, self._now_ms()),
             "plan": plan_fields(found),
             "queries": [query_summary(found, query, self.org) for query in queries],
             "notes": self._notes(found),
+            "allow_without": list(found.allow_without),
+            "compared_with": None if earlier is None else earlier.id.hex(),
+            "changes": [] if earlier is None else [list(row) for row in study_changes(earlier, found)],
         }
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:

@@ -17,6 +17,7 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.ports import Clock, StateReader
@@ -65,6 +66,7 @@ class StudyData:
         self._records = records
         self._egress = egress
         self._memory_mb = memory_mb
+        self.consent = OwnerConsent(org, state, records)
         self.held_out = held_out
         """What a `validate` query reads instead of the study's rows."""
         self.workers: dict[Digest, _Worker] = {}
@@ -82,6 +84,8 @@ class StudyData:
         if violations := self._egress.study_violations(k, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
         approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
+        if approval is not None and (why := self.consent.why_not_queried(study)):
+            return why
         used = () if approval is None else approval.used
         refusal = studies.why_not_used(self._state, used, self._org, study.terms.purpose, time_ms=now_ms)
         return None if refusal is None else refusal.reason

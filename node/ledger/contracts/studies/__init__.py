@@ -2,7 +2,8 @@
 
 A query is an exact job of the `training` contract. Its participants are always all owners, because the same query with
 and without an owner would reveal that owner's sums. So a withdrawal ends the study, and the others continue only by
-approving an amendment. The analyst only proposes the query: a participant sees every total, and can falsify counts.
+approving an amendment, which needs that owner's consent once there were queries. The analyst only proposes the query:
+a participant sees every total, and can falsify counts.
 
 ==============================  ====================================================
 key                             value
@@ -10,15 +11,16 @@ key                             value
 ``study/<id>``                  `Study`: terms, state, who approved, queries so far
 ``plan/<id>``                   the plan's bytes
 ``approval/<id>/<org>``         `Approval`
+``consents/<id>``               `Consents`, under the id of the first version
 ``listed/all/...``              studies, newest first: `Context.enlist`
 ``listed/of-<org>/...``         studies with this proposer, owner or analyst
 ``listed/queries-<id>/...``     a study's queries
 ==============================  ====================================================
 
 Refusals: already, bad-analysts, bad-expiry, bad-incomplete, bad-kinds, bad-name, bad-owners, bad-plan, bad-purpose,
-bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis, not-analyst,
-not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted, purpose-outside,
-quota-spent, superseded, too-many-amendments, too-many-queries, unknown-data, unknown-study.
+bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis, no-consent,
+not-analyst, not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted,
+purpose-outside, quota-spent, superseded, too-many-amendments, too-many-queries, unknown-data, unknown-study.
 """
 
 from dataclasses import replace
@@ -27,7 +29,7 @@ from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts import training
 from node.ledger.contracts.agreements import TERM_MS_MAX
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
-from node.ledger.contracts.studies.methods import approve, ask, propose, refuse, withdraw
+from node.ledger.contracts.studies.methods import allow_without, approve, ask, propose, refuse, withdraw
 from node.ledger.contracts.studies.store import (
     CONTRACT,
     StudyView,
@@ -38,9 +40,11 @@ from node.ledger.contracts.studies.store import (
     study,
 )
 from node.ledger.contracts.studies.types import (
+    CONSENT_SINCE,
     PLAN_BYTES_MAX,
     QUOTA_MAX,
     STUDIES_SINCE,
+    AllowWithout,
     Approval,
     Approve,
     Ask,
@@ -50,7 +54,13 @@ from node.ledger.contracts.studies.types import (
     StudyTerms,
     Withdraw,
 )
-from node.ledger.contracts.studies.validation import why_not_amended, why_not_asked, why_not_terms, why_not_used
+from node.ledger.contracts.studies.validation import (
+    consent_needed,
+    why_not_amended,
+    why_not_asked,
+    why_not_terms,
+    why_not_used,
+)
 
 
 def _examples() -> Examples:
@@ -68,6 +78,7 @@ def _examples() -> Examples:
     yield Call("ada", "approve", Approve(amendment, ZERO_DIGEST, 10))
     ended = yield Call("dot", "propose", terms)
     yield Call("ada", "withdraw", Withdraw(ended, ""))
+    yield Call("ada", "allow-without", AllowWithout(ended))
 
 
 STUDIES = Contract(
@@ -77,6 +88,7 @@ STUDIES = Contract(
         "approve": Method(Approve, approve, since=STUDIES_SINCE),
         "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
         "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
+        "allow-without": Method(AllowWithout, allow_without, since=CONSENT_SINCE),
         "ask": Method(Ask, ask, since=STUDIES_SINCE),
     },
     ids={"study": "study/"},
@@ -84,11 +96,13 @@ STUDIES = Contract(
 )
 
 __all__ = [
+    "CONSENT_SINCE",
     "CONTRACT",
     "PLAN_BYTES_MAX",
     "QUOTA_MAX",
     "STUDIES",
     "STUDIES_SINCE",
+    "AllowWithout",
     "Approval",
     "Approve",
     "Ask",
@@ -99,6 +113,7 @@ __all__ = [
     "StudyView",
     "Withdraw",
     "changed_studies",
+    "consent_needed",
     "newest_studies",
     "queries",
     "studies_of",

@@ -6,13 +6,23 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import Context, Rejected, require_reason
-from node.ledger.contracts.studies.store import ancestors, approval_key, approvals, plan_key, study_key
+from node.ledger.contracts.studies.store import (
+    ancestors,
+    approval_key,
+    approvals,
+    consents,
+    consents_key,
+    plan_key,
+    study_key,
+)
 from node.ledger.contracts.studies.types import (
     COLUMN_CHARACTERS_MAX,
     INCOMPLETE_MAX,
+    AllowWithout,
     Approval,
     Approve,
     Ask,
+    Consents,
     Refuse,
     Study,
     StudyEvent,
@@ -113,6 +123,18 @@ def withdraw(context: Context, call: Withdraw) -> None:
     require_reason(call.why)
     withdrawn = replace(record, state=StudyState.WITHDRAWN, ended_by=context.org)
     _end(context, call.study, withdrawn, f"{context.org} withdrew: {call.why}".removesuffix(": "))
+
+
+def allow_without(context: Context, call: AllowWithout) -> None:
+    """Consent, as an owner, to queries on the other owners' tables alone. The study may have ended."""
+    record = _load(context, call.study)
+    if context.org not in record.terms.owners:
+        raise Rejected("not-owner", "Only a data owner of the study can allow queries without it.")
+    earlier = ancestors(context, record.terms)
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(earlier))
+    origin = [call.study, *earlier][-1]
+    context.store(consents_key(origin), Consents(tuple(sorted({*consents(context, origin), context.org}))))
+    _emit(context, "allowed-without", call.study, context.org)
 
 
 def ask(context: Context, call: Ask) -> None:

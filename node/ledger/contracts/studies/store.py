@@ -6,7 +6,7 @@ from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.studies.types import Approval, Study, StudyState, StudyTerms
+from node.ledger.contracts.studies.types import Approval, Consents, Study, StudyState, StudyTerms
 
 CONTRACT = "studies"
 _CHANGING = f"{CONTRACT}/study/".encode()
@@ -37,6 +37,10 @@ class StudyView:
     owners_changed: bool
     """Whether a study that this one amends had queries over other owners. Comparing results then reveals the sums of
     the owners that differ."""
+    origin: Digest
+    """The study's first version, which all its amendments share."""
+    allow_without: tuple[OrgId, ...]
+    """The members that let the others query their tables without them."""
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -60,7 +64,9 @@ def study(view: View, id_: Digest) -> StudyView | None:
     if record is None:
         return None
     owners = record.terms.owners
-    queried = {earlier.terms.owners for earlier in ancestors(view, record.terms).values() if earlier.asked}
+    versions = ancestors(view, record.terms)
+    queried = {earlier.terms.owners for earlier in versions.values() if earlier.asked}
+    origin = [id_, *versions][-1]
     return StudyView(
         id=id_,
         terms=replace(record.terms, plan=view.get(plan_key(id_)) or b""),
@@ -75,6 +81,8 @@ def study(view: View, id_: Digest) -> StudyView | None:
         ended_by=record.ended_by,
         former_owners=tuple(sorted({org for earlier in queried for org in earlier}.difference(owners))),
         owners_changed=bool(queried - {owners}),
+        origin=origin,
+        allow_without=consents(view, origin),
     )
 
 
@@ -119,6 +127,17 @@ def approvals(view: View, id_: Digest, record: Study) -> tuple[Approval, ...]:
     """A study's approvals, sorted by owner."""
     found = (view.load(Approval, approval_key(id_, org)) for org in record.approved)
     return tuple(approval for approval in found if approval is not None)
+
+
+def consents(view: View, origin: Digest) -> tuple[OrgId, ...]:
+    """The members that allow queries without them, given a study's first version."""
+    record = view.load(Consents, consents_key(origin))
+    return () if record is None else record.orgs
+
+
+def consents_key(origin: Digest) -> str:
+    """The key of a study's `Consents`, given its first version."""
+    return f"consents/{origin.hex()}"
 
 
 def study_key(id_: Digest) -> str:

@@ -8,6 +8,8 @@ from node.ledger.contracts.training import PARTICIPANTS_MAX, Used
 
 STUDIES_SINCE = 3
 """The protocol version that introduced studies."""
+CONSENT_SINCE = 4
+"""The protocol version from which an owner can allow queries without it."""
 NAME_CHARACTERS_MAX = 100
 OWNERS_MAX = PARTICIPANTS_MAX
 ANALYSTS_MAX = 16
@@ -85,6 +87,24 @@ class Withdraw:
 
     study: Digest
     why: str
+
+
+@dataclass(frozen=True, slots=True)
+class AllowWithout:
+    """`allow-without`: an owner lets the others query their tables without it, although that reveals its sums.
+
+    It covers every version of the study, and is permanent.
+    """
+
+    study: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class Consents:
+    """The members that have called `allow-without` for any version of a study."""
+
+    orgs: tuple[OrgId, ...]
+    """Sorted."""
 
 
 @dataclass(frozen=True, slots=True)

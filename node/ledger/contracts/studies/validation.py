@@ -6,10 +6,11 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, TERM_MS_MAX
 from node.ledger.contracts.contract import Refusal, View, is_text
-from node.ledger.contracts.studies.store import ancestors, approvals, study_key
+from node.ledger.contracts.studies.store import ancestors, approvals, consents, study_key
 from node.ledger.contracts.studies.types import (
     AMENDMENTS_MAX,
     ANALYSTS_MAX,
+    CONSENT_SINCE,
     KIND_CHARACTERS_MAX,
     KINDS_MAX,
     NAME_CHARACTERS_MAX,
@@ -96,7 +97,21 @@ def why_not_amended(view: View, terms: StudyTerms, org: OrgId, members: Collecti
                 f"The amendment omits {', '.join(omitted)}. Keep every data owner, or first have an owner or "
                 f"{record.proposer} run: lepton study withdraw {_short(id_)}",
             )
+    if view.protocol >= CONSENT_SINCE:
+        covered = {*terms.owners, *consents(view, [*earlier][-1])}
+        for id_, record in earlier.items():
+            if record.asked and (exposed := [owner for owner in record.terms.owners if owner not in covered]):
+                return Refusal("no-consent", consent_needed(id_, exposed, view.protocol))
     return None
+
+
+def consent_needed(id_: Digest, exposed: Sequence[str], protocol: int) -> str:
+    """Why the other owners of a study may not query their tables without these, and what to do."""
+    upgrade = "" if protocol >= CONSENT_SINCE else f" (after an upgrade to protocol version {CONSENT_SINCE})"
+    return (
+        f"The same queries with and without {', '.join(exposed)} can reveal single rows. "
+        f"To consent, each must run{upgrade}: lepton study withdraw {_short(id_)} --allow-without-me"
+    )
 
 
 def why_not_open(id_: Digest, record: Study, *, time_ms: int) -> Refusal | None:

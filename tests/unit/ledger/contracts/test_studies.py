@@ -11,7 +11,7 @@ from node.ledger.contracts import access, privacy, sharing, studies
 from node.ledger.contracts import training as t
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Rejected
-from node.ledger.contracts.studies import Approve, Refuse, StudyState, Withdraw
+from node.ledger.contracts.studies import AllowWithout, Approve, Refuse, StudyState, Withdraw
 from tests.tools.study_bench import ANALYST, DAY_MS, STAGES, StudyBench, digest_of
 
 DATA = "outsider/rows"
@@ -218,12 +218,40 @@ def test_later_amendments_report_that_earlier_queries_had_other_owners(has_queri
     if has_queries:
         world.ask()
     world.bench.call("m2", "withdraw", Withdraw(world.id, ""))
+    world.bench.call("m2", "allow-without", AllowWithout(world.id))
 
     first = world.amend(owners=("m0", "m1"))
     second = world.activate(first).amend(first, owners=("m0", "m1"))
 
     for study in (study_of(world, first), study_of(world, second)):
         assert (study.owners_changed, study.former_owners) == (has_queries, ("m2",) if has_queries else ())
+
+
+def test_only_an_owners_own_consent_lets_amendments_leave_it_out_after_a_query():
+    world = StudyBench().activate().ask()
+    world.bench.call("m2", "withdraw", Withdraw(world.id, ""))
+    renewed = world.amend()
+    world.bench.call("m0", "refuse", Refuse(renewed, ""))
+    world.bench.call("m0", "allow-without", AllowWithout(world.id))
+    world.bench.call("m2", "allow-without", AllowWithout(world.bench.call(ANALYST, "propose", world.terms)[0]))
+
+    assert world.bench.refused(ANALYST, "allow-without", AllowWithout(world.id)) == "not-owner"
+    for amends in (world.id, renewed):
+        without = replace(world.terms, amends=amends, owners=("m0", "m1"))
+        assert world.bench.refused(ANALYST, "propose", without) == "no-consent"
+
+    world.bench.call("m2", "allow-without", AllowWithout(renewed))
+    amendment = study_of(world, world.amend(owners=("m0", "m1")))
+
+    assert (amendment.origin, amendment.allow_without) == (world.id, ("m0", "m2"))
+
+
+def test_protocol_3_has_no_consent_and_still_accepts_an_amendment_without_it():
+    world = StudyBench(protocol=3).activate().ask()
+    world.bench.call("m2", "withdraw", Withdraw(world.id, ""))
+
+    assert world.bench.refused("m2", "allow-without", AllowWithout(world.id)) == "unknown-method"
+    assert study_of(world, world.amend(owners=("m0", "m1"))).former_owners == ("m2",)
 
 
 def test_adding_an_owner_counts_as_a_change():

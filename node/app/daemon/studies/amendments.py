@@ -1,0 +1,129 @@
+"""Compares a study with the versions that this member approved before, and carries their choices over."""
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any
+
+from node.analytics.data.choices import Choices, option
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import Plan
+from node.app.common.timestamps import iso
+from node.app.formats.plan_changes import changes
+from node.base.ports import StateReader
+from node.base.types import OrgId
+from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyView
+from node.tables.matching import match_names
+
+_CODES = ("missing", "real")
+_DROPS = ("drop_incomplete", "drop_undeclared")
+
+
+def approved_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
+    """The versions that the member approved before this one, newest first. Amendments may branch."""
+    if study.terms.amends is None:
+        return []
+    is_decided = study.approval_of(org) is not None
+    return [
+        other
+        for other in studies.studies_of(view(state, studies.CONTRACT), org)
+        if other.origin == study.origin and other.id != study.id and other.approval_of(org) is not None
+        if not is_decided or other.proposed <= study.proposed
+    ]
+
+
+def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
+    """What to compare an amendment with: for an owner, the last version that it approved, or else the first."""
+    if study.terms.amends is None:
+        return None
+    if approved := approved_versions(state, org, study):
+        return approved[0]
+    return studies.study(
+        view(state, studies.CONTRACT), study.origin if org in study.terms.owners else study.terms.amends
+    )
+
+
+def study_changes(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
+    """What differs in the terms and the plan, as labels and values."""
+    before, after = _terms(old), _terms(new)
+    rows = [(label, f"{text} (was: {before[label]})") for label, text in after.items() if text != before[label]]
+    try:
+        return [*rows, *changes(plan_of(old), plan_of(new))]
+    except AnalyticsError:
+        return [*rows, ("plan", "cannot be compared, because one of the two is invalid")]
+
+
+def carried_choices(earlier: Sequence[tuple[Plan, Choices]], plan: Plan) -> Choices:
+    """Earlier choices, newest first, for the columns of `plan`.
+
+    Each column takes those of the last version that had it under any spelling, even if a later version removed it.
+    """
+    fields: dict[str, Any] = {name: {} for name in _CODES} | {name: [] for name in ("omit", *_DROPS)}
+    for column in plan.columns:
+        for old, choices in earlier:
+            if names := [column] if column in old.columns else spellings([column], old.columns):
+                for field in _CODES:
+                    if codes := [code for name in names for code in getattr(choices, field).get(name, ())]:
+                        fields[field][column] = codes
+                for field in ("omit", *_DROPS):
+                    if any(name in getattr(choices, field) for name in names):
+                        fields[field].append(column)
+                break
+    return Choices.model_validate(fields | {"trim_cohorts": earlier[0][1].trim_cohorts if earlier else None})
+
+
+def lost_drops(choices: Choices, plan: Plan) -> list[str]:
+    """The options that drop rows by a column that the plan no longer has. Those rows would return."""
+    return [
+        option(_flag(field), name)
+        for field in _DROPS
+        for name in getattr(choices, field)
+        if not spellings([name], plan.columns)
+    ]
+
+
+def merged(earlier: Choices, added: Choices) -> Choices:
+    """Both sets of choices."""
+    fields: dict[str, Any] = {
+        "trim_cohorts": earlier.trim_cohorts if added.trim_cohorts is None else added.trim_cohorts
+    }
+    for field in _CODES:
+        old, new = getattr(earlier, field), getattr(added, field)
+        fields[field] = {name: tuple(dict.fromkeys([*old.get(name, ()), *new.get(name, ())])) for name in old | new}
+    for field in ("omit", *_DROPS):
+        fields[field] = tuple(dict.fromkeys([*getattr(earlier, field), *getattr(added, field)]))
+    return Choices.model_validate(fields)
+
+
+def spellings(names: Collection[str], columns: Iterable[str]) -> list[str]:
+    """The columns that could be read from the same column of a table as one of `names`."""
+    return [column for column in columns if any(match_names([name], [column]) for name in names)]
+
+
+def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
+    """The options of `lepton study approve` that make these choices."""
+    codes = [(field, name, code) for field in _CODES for name, own in getattr(choices, field).items() for code in own]
+    return [
+        *(option(_flag(field), name) for field in ("omit", *_DROPS) for name in getattr(choices, field)),
+        *(option(_flag(field), name, code) for field, name, code in codes),
+        *(option("--read-as", hint) for hint in read_as),
+        *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
+    ]
+
+
+def _flag(field: str) -> str:
+    return f"--{field.replace('_', '-')}"
+
+
+def _terms(study: StudyView) -> dict[str, str]:
+    terms = study.terms
+    return {
+        "name": terms.name,
+        "purpose": terms.purpose,
+        "data owners": ", ".join(terms.owners),
+        "analysts": ", ".join(terms.analysts),
+        "automatic queries": ", ".join(terms.kinds) or "none",
+        "quota": f"{terms.quota:,} queries",
+        "expires": iso(terms.expires_ms),
+    }

@@ -1,0 +1,99 @@
+"""Keeps this member's table from being queried both with and without a data owner that has not consented to that.
+
+The difference of two such results is that owner's sums, which may be those of a single row.
+"""
+
+from dataclasses import dataclass
+
+from node.analytics.errors import AnalyticsError
+from node.app.folder.approved_data import read_selection
+from node.app.folder.commitments import FileCommitment
+from node.app.folder.study_records import StudyRecords
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.ledger import protocol
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyState, StudyView
+from node.ledger.system import head
+from node.ml.ports import LearnerError
+
+Table = tuple[str, Digest]
+"""The name of a file or data set, and the SHA-256 of its content. Tables that share either count as the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class OwnerConsent:
+    """Compares a study's owners with those of this member's other studies. Its reasons may be published."""
+
+    org: OrgId
+    state: StateReader
+    records: StudyRecords
+
+    def why_not_approved(self, study: StudyView, table: Table) -> str | None:
+        """Why this member may not approve the study with this table; None if it may."""
+        others = [other for other in self._others(study) if other.asked or self._is_rival(other, study)]
+        return self._why_not(study, table, others)
+
+    def why_not_queried(self, study: StudyView) -> str | None:
+        """Why this member may not answer the study's queries; None if it may.
+
+        The ledger counts a query before any owner approves it, so of two concurrent queries one sees the other.
+        """
+        others = [other for other in self._others(study) if other.asked and other.terms.owners != study.terms.owners]
+        return self._why_not(study, self._table(study), others) if others else None
+
+    def warnings(self, study: StudyView) -> list[str]:
+        """What this member accepts by joining owners that have, or will have, results without it."""
+        earlier = [
+            other.id.hex()[:8]
+            for other in studies.newest_studies(view(self.state, studies.CONTRACT), None)
+            if self.org not in other.terms.owners
+            and not set(other.terms.owners).isdisjoint(study.terms.owners)
+            and (other.asked or self._is_open(other))
+        ]
+        warning = (
+            f"WARNING: other data owners are in studies without you ({', '.join(earlier)}). If they use the same "
+            "tables there, comparing results reveals your sums, even those of a single row. Approving accepts that"
+        )
+        return [warning] if earlier else []
+
+    def _why_not(self, study: StudyView, table: Table | None, others: list[StudyView]) -> str | None:
+        for other in others:
+            # An owner that approves the later study is warned about the earlier one, but not the reverse.
+            pairs = [(other, study), (study, other)] if other.proposed >= study.proposed else [(other, study)]
+            for including, excluding in pairs:
+                exposed = sorted({*including.terms.owners} - {*excluding.terms.owners, *including.allow_without})
+                if exposed and (other.origin == study.origin or self._uses(other, table)):
+                    why = studies.consent_needed(including.id, exposed, protocol.in_force(self.state))
+                    return why if other.asked else f"{why}\nOr end study {other.id.hex()[:8]}, which has no queries."
+        return None
+
+    def _uses(self, study: StudyView, table: Table | None) -> bool:
+        """Whether the study has this table. Without a record of either, it may have."""
+        own = self._table(study)
+        return own is None or table is None or not set(own).isdisjoint(table)
+
+    def _table(self, study: StudyView) -> Table | None:
+        if (approval := study.approval_of(self.org)) is None:
+            return None
+        try:
+            selection = read_selection(self.records.folder, study.id, approval.data)
+            sha256 = self.records.choices(study.id, approval.data).sha256
+        except (AnalyticsError, LearnerError, OSError):
+            return None
+        if selection is None:
+            return None
+        return selection.path if isinstance(selection, FileCommitment) else selection.data, sha256
+
+    def _others(self, study: StudyView) -> list[StudyView]:
+        own = studies.studies_of(view(self.state, studies.CONTRACT), self.org)
+        return [other for other in own if other.id != study.id and other.approval_of(self.org) is not None]
+
+    def _is_rival(self, other: StudyView, study: StudyView) -> bool:
+        """Whether both could have queries. An amendment replaces its earlier versions instead."""
+        return other.origin != study.origin and self._is_open(other)
+
+    def _is_open(self, study: StudyView) -> bool:
+        is_expired = study.is_expired(head(self.state).time_ms)
+        return study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and not is_expired

@@ -1,0 +1,99 @@
+"""What an owner is shown of an amendment, and what carries over from its last approval."""
+
+import html
+
+import pytest
+
+from node.ledger.contracts import studies
+from node.operator import OperatorRefusal, StudyOptions
+from tests.members.test_web import dashboard
+from tests.tools.sharing import add_rows, client
+from tests.tools.study_cluster import PLAN, rows_of, study_cluster, write_rows
+
+pytestmark = pytest.mark.slow
+
+
+def with_score_as(*names):
+    """The plan, with these columns instead of `score`."""
+    others = {name: column for name, column in PLAN["columns"].items() if name != "score"}
+    return {"columns": others | {name: {"kind": "numeric"} for name in names}}
+
+
+async def review(net, data="", **options):
+    return await net.calls("m1").review(net.id, StudyOptions(data, **options))
+
+
+async def test_changes_refer_to_the_last_approved_version():
+    moved = {"columns": PLAN["columns"] | {"age": PLAN["columns"]["age"] | {"cuts": (40.0, 50.5, 60.0)}}}
+    questions = []
+    async with study_cluster(1) as net:
+        first = await net.start()
+        study = (await net.propose(moved, amends=await net.propose(moved, amends=first, quota=7), quota=7)).hex()
+
+        async with dashboard(net.cluster) as (_, _, browser):
+            page = html.unescape((await browser.open(f"/studies/{study}"))[2])
+        async with client(net.cluster["m1"], confirm=questions.append) as owner:
+            details = await owner.studies.get(study)
+            await owner.studies.approve(study)
+
+        assert details["compared_with"] == first.hex()
+        assert ["quota", "7 queries (was: 99 queries)"] in details["changes"]
+        assert f"changes since study {first.hex()[:8]}: cuts of age: adds '50.5'" in questions[0].notes
+        assert "adds '50.5'" in page
+
+
+async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
+    async with study_cluster(1, analyst=False) as net:
+        await net.propose(with_score_as("score", "Score"))
+        assert (await review(net, "rows.csv", choices={"omit": ["score"]}))["choices"]["omit"] == ["score", "Score"]
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.propose(with_score_as(), amends=net.id)
+        await net.approve("m1", "")
+
+        await net.propose(with_score_as("SCORE_"), amends=net.id)
+
+        assert (await review(net))["choices"]["omit"] == ["SCORE_"]
+        assert (await review(net, "rows.csv"))["choices"]["omit"] == ["SCORE_"]
+        included = await review(net, choices={"include": ["SCORE_"]})
+        assert included["choices"]["omit"] == []
+        assert "WARNING: these options no longer apply: --omit SCORE_" in included["notes"]
+
+
+async def test_options_carry_over_from_another_branch_under_another_spelling_or_approval_stops():
+    choices = {"missing": {"score": ["7"]}, "real": {"score": ["999"]}, "drop_incomplete": ["score"]}
+    async with study_cluster(1, analyst=False) as net:
+        first = await net.start()
+        branch = await net.propose(amends=first)
+        sibling = await net.propose(with_score_as("Score"), amends=first)
+        removal = await net.propose(with_score_as(), amends=first)
+        net.id = branch
+        await net.approve("m1", "", choices=choices | {"trim_cohorts": False}, read_as=("missing=age=21",))
+        await net.submit("m1", studies.CONTRACT, "withdraw", studies.Withdraw(branch, ""))
+
+        net.id = sibling
+        notes = (await review(net, read_as=("decimal-point",)))["notes"]
+        net.id = removal
+
+        assert (
+            "these options of your earlier approval still apply: --drop-incomplete Score --missing Score=7 "
+            "--real Score=999 --read-as missing=age=21 --no-trim-cohorts"
+        ) in notes
+        with pytest.raises(OperatorRefusal, match="removes the column of your option --drop-incomplete score"):
+            await net.approve("m1", "")
+
+
+async def test_an_amendment_keeps_the_approved_version_of_the_data_or_stops(tmp_path):
+    async with study_cluster(1, analyst=False) as net:
+        m1 = net.cluster["m1"]
+        await add_rows(net.cluster, "m1/rows", (m1.folder.root / "rows.csv").read_text(), tmp_path)
+        await net.propose(amends=await net.start())
+        write_rows(m1, rows_of("m3"))
+        with pytest.raises(OperatorRefusal, match=r"rows\.csv has changed since your earlier approval"):
+            await net.approve("m1", "")
+        await net.approve("m1", "", data_set="m1/rows")
+        await add_rows(net.cluster, "m1/rows", (m1.folder.root / "rows.csv").read_text(), tmp_path)
+
+        await net.propose(amends=net.id)
+
+        assert (await review(net))["rows"] == 60
+        assert (await review(net, data_set="m1/rows"))["rows"] == 80

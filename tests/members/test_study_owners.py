@@ -1,0 +1,96 @@
+"""Queries without a data owner need its consent. The analyst submits its transactions without a client's checks."""
+
+import pytest
+
+from node.api import InvalidArgument
+from node.ledger.contracts import studies
+from node.operator import OperatorRefusal
+from tests.tools.sharing import client
+from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
+
+pytestmark = pytest.mark.slow
+
+EXPOSED = "with and without m2 can reveal single rows"
+
+
+async def test_a_new_study_cannot_use_the_same_table_without_an_owner_until_it_consents():
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"]) as leaver:
+        first, m1 = await net.start(), net.cluster["m1"]
+        await net.run()
+        await net.cluster.until_height((await leaver.studies.withdraw(first.hex())).height, WAIT_S)
+        with pytest.raises(InvalidArgument, match=EXPOSED):
+            await leaver.studies.amend(first.hex(), without=["m2"])
+        await net.propose(owners=("m1",))
+        write_rows(m1, rows_of("m1"), "copy.csv")
+        write_rows(m1, rows_of("m1")[::-1])
+        write_rows(m1, rows_of("m3"), "unrelated.csv")
+
+        for data in ("rows.csv", "copy.csv"):
+            with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.* withdraw {first.hex()[:8]} --allow-without-me"):
+                await net.approve("m1", data)
+        await net.approve("m1", "unrelated.csv")
+        consent = await leaver.studies.withdraw(first.hex(), allow_without_me=True)
+        await net.cluster.until_height(consent.height, WAIT_S)
+        await net.propose(owners=("m1",))
+        await net.approve("m1", "copy.csv")
+
+        assert (await net.run())["result"]["rows"] == 60
+
+
+async def test_consent_at_approval_is_explained_and_covers_amendments():
+    questions = []
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"], confirm=questions.append) as leaver:
+        first = await net.propose()
+        await net.approve("m1")
+        await leaver.studies.approve(first.hex(), "rows.csv", allow_without_me=True)
+        await net.cluster.until_height(net.cluster["m2"].height, WAIT_S)
+        second = await net.start(amends=first)
+        await net.run()
+        await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(second, ""))
+
+        await net.start(amends=second, owners=("m1",))
+
+        assert (await net.run())["result"]["rows"] == 60
+        assert "You permanently allow" in questions[0].notes[-1]
+        assert any("a whole column, for 300 of 300 rows" in note for note in questions[0].notes)
+
+
+async def test_before_protocol_4_daemons_refuse_a_chain_of_amendments_without_an_owner():
+    async with study_cluster(2, analyst=False, protocol=3) as net, client(net.cluster["m2"]) as leaver:
+        first = await net.start()
+        await net.run()
+        with pytest.raises(InvalidArgument, match="needs protocol version 4"):
+            await leaver.studies.withdraw(first.hex(), allow_without_me=True)
+        await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(first, ""))
+        await net.propose(amends=await net.propose(amends=first, owners=("m1",)), owners=("m1",))
+        write_rows(net.cluster["m1"], rows_of("m1")[::-1], "exported.csv")
+
+        for data in ("", "exported.csv"):
+            with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.*protocol version 4"):
+                await net.approve("m1", data)
+
+
+async def test_an_added_owner_is_warned_and_the_earlier_study_then_stops():
+    async with study_cluster(2, analyst=False) as net:
+        alone = await net.start(owners=("m1",))
+        await net.run()
+        await net.propose()
+        await net.approve("m1")
+        notes = (await net.approve("m2")).notes
+
+        await net.run()
+        refused = await net.ended(await net.ask(study=alone))
+
+        assert any(f"studies without you ({alone.hex()[:8]})" in note for note in notes)
+        assert (refused["state"], EXPOSED in refused["reason"]) == ("refused", True)
+
+
+async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_after_its_approval():
+    async with study_cluster(2, analyst=False) as net:
+        both = await net.propose()
+        await net.approve("m2")
+        await net.start(owners=("m1",))
+        net.id = both
+
+        with pytest.raises(OperatorRefusal, match=EXPOSED):
+            await net.approve("m1")
