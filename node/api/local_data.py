@@ -7,6 +7,7 @@ from pathlib import Path
 
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
+from node.base.output_links import require_no_output_link
 
 
 @asynccontextmanager
@@ -17,6 +18,7 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
     """
     path = Path(data)
     if not _names_data_set(Folder(session.folder), path):
+        require_no_output_link(path)
         yield path
         return
     # Imported lazily: loads the vault.

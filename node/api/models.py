@@ -20,6 +20,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.output_links import require_no_output_link
 from node.base.read_hints import code_hints
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
@@ -563,6 +564,7 @@ def _write_export(out: Path, content: bytes) -> None:
 
 def _read(path: Path) -> bytes:
     try:
+        require_no_output_link(path)
         # An untrusted file could be a sparse file of several terabytes.
         if path.stat().st_size > MODEL_FILE_BYTES_MAX:
             raise InvalidArgument(f"{path} exceeds the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB for a model file")

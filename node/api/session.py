@@ -14,6 +14,7 @@ from node.api.shapes import DataSet
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Settings, read_settings
 from node.base.codec import encode
+from node.base.output_links import require_no_output_link
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
 from node.operator import OperatorClient, Outcome, topics
@@ -113,6 +114,7 @@ class Session:
     def find_file(self, path: Path) -> Path:
         """Resolve a path against the working directory, then the member's folder. Raises `InvalidArgument`."""
         for candidate in (path, self.folder / path):
+            require_no_output_link(candidate)
             if candidate.exists():
                 return candidate
         where = "" if path.is_absolute() else " in the working directory or the member's folder"

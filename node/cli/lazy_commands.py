@@ -8,6 +8,7 @@ import typer
 from typer.core import TyperGroup
 from typer.main import get_group
 
+from node.base.output_links import require_no_output_link
 from node.cli.common import INTEGER_MAX
 
 MARKUP: Final = "markdown"
@@ -45,6 +46,12 @@ class LazyGroup(TyperGroup):
         if cmd_name in self.commands and self.commands[cmd_name] is None:
             self.commands[cmd_name] = _load(cmd_name)
         return self.commands.get(cmd_name)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Reject a link in an output folder in any argument, so that no command has to remember to."""
+        for word in args:
+            require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
+        return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         # Not in `__init__`: Typer adds the completion options afterwards.

@@ -19,6 +19,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from node.base.errors import ExplainedError
+from node.base.output_links import require_no_output_link
 
 SOURCE_BYTES_MAX: Final = 1 << 20
 FILES_MAX: Final = 256
@@ -112,6 +113,7 @@ def read_program(path: Path) -> str:
 def read_text(file: Path) -> str:
     """One file of a program. Raises `BundleError`."""
     try:
+        require_no_output_link(file)
         if file.stat().st_size > SOURCE_BYTES_MAX:
             raise _too_large()
         return file.read_text("utf-8-sig")
@@ -123,6 +125,8 @@ def _walk(folder: Path) -> Iterator[Path]:
     """The folder's files, except hidden ones and Python's cache. Links are refused: they could publish other files."""
     try:
         names = sorted(os.listdir(folder))
+        for name in names:
+            require_no_output_link(folder / name)
     except OSError as error:
         raise BundleError(f"cannot read {folder}: {error.strerror}") from error
     for path in (folder / name for name in names if not name.startswith(".") and name != "__pycache__"):

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from node.base.errors import ExplainedError
-from node.programs.output_folder import OUTPUTS_FOLDER
+from node.base.output_links import OUTPUTS_FOLDER, require_no_output_link
 
 ENTRIES_MAX: Final = 2_000_000
 DEPTH_MAX: Final = 64
@@ -78,10 +78,11 @@ def scan(folder: Path, protected: Collection[Path] = ()) -> DataFolder:
     root = Path(os.path.realpath(folder))
     scanner = _Scanner({Path(os.path.realpath(path)) for path in protected})
     try:
+        require_no_output_link(folder)
         scanner.require_unprotected(folder, root)
         files = dict(scanner.walk(str(root), "", ()))
     except OSError as error:
-        raise DataFolderError(f"Cannot read {error.filename}: {error.strerror}.") from error
+        raise DataFolderError(f"Cannot read {error.filename or folder}: {error.strerror}.") from error
     if not files:
         raise DataFolderError(f"The folder {folder} contains no files.")
     mounted = {root, *scanner.targets}
@@ -142,6 +143,7 @@ class _Scanner:
         return files
 
     def _follow(self, link: str) -> str:
+        require_no_output_link(link)
         if not os.path.exists(link):
             raise DataFolderError(f"{link} is a broken symbolic link to {os.readlink(link)}. Fix or remove it.")
         target = Path(os.path.realpath(link))

@@ -9,9 +9,12 @@ from typing import Final
 
 from node.base.atomic_files import atomic_write
 from node.base.errors import ExplainedError
+from node.base.output_links import require_no_output_link
 
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyd", ".so")
 """Python imports these files, so they must come from the operator, never from a proposer."""
+METADATA_SUFFIXES: Final = (".dist-info", ".egg-info", ".egg", ".egg-link")
+"""Next to a script, these count as installed packages, whose entry points libraries load as plugins."""
 STAGED: Final = "staged"
 """The store's folder for the files of a proposal, which has no job id yet."""
 
@@ -39,12 +42,12 @@ class ExtraFiles:
         """The path of a verified copy. Raises `ExtraFileError`."""
         paths = [folder / name for folder in self.folders]
         # A proposer could share the same bytes under a second, harmless name.
-        is_code = name.lower().endswith(CODE_SUFFIXES)
-        if self.store is not None and not is_code:
+        if self.store is not None and not is_code(name):
             paths += sorted(self.store.glob(f"{self.job or '*'}/{digest}"))
         problems: list[str] = []
         for path in paths:
             try:
+                require_no_output_link(path)
                 if digest_of(path) == digest:
                     return path.absolute()
                 problems.insert(0, f"{path} does not match the job's file: expected SHA-256 {digest}.")
@@ -75,6 +78,15 @@ class ExtraFiles:
         assert self.store is not None, "only a member shares files"
         with self.find(name, digest).open("rb") as source, atomic_write(self.store / STAGED / digest) as copy:
             shutil.copyfileobj(source, copy, 1 << 20)
+
+
+def is_code(name: str) -> bool:
+    """Whether a file at this relative path could run code, or choose which code runs, without being asked to.
+
+    `.pth` is also the suffix of PyTorch weights. Python runs such a file only in `site-packages`, where none is put.
+    """
+    parts = name.lower().split("/")
+    return parts[-1].endswith(CODE_SUFFIXES) or any(part.endswith(METADATA_SUFFIXES) for part in parts)
 
 
 def digest_of(path: Path) -> str:

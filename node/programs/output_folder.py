@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import BinaryIO, Final
 
-OUTPUTS_FOLDER: Final = "outputs"
-"""The parent of all output folders in a member's folder."""
+from node.base.output_links import is_special
+
 DEPTH_MAX: Final = 32
 """Folders below this depth are not entered."""
 _REPLACED: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
@@ -62,6 +62,11 @@ class OutputFolder:
         with suppress(FileNotFoundError), _opened(self.path) as root:
             while _clear(root, root, 1):
                 pass
+
+    def remove_special_files(self) -> None:
+        """Delete the links, pipes and sockets, which other tools would follow or wait on."""
+        with suppress(FileNotFoundError), _opened(self.path) as root:
+            _remove_special(root, 1)
 
     def remove(self) -> None:
         """Delete the folder itself, in whose extended attributes a program can store data too."""
@@ -122,6 +127,17 @@ def _open_file(folder: int, parts: tuple[str, ...]) -> BinaryIO:
         os.close(descriptor)
         raise OSError(errno.EINVAL, "Not a regular file with a single name", name)
     return open(descriptor, "r+b")
+
+
+def _remove_special(folder: int, depth: int) -> None:
+    for name in os.listdir(folder):
+        with suppress(FileNotFoundError):
+            mode = os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode
+            if is_special(mode):
+                os.unlink(name, dir_fd=folder)
+            elif stat.S_ISDIR(mode) and depth < DEPTH_MAX:
+                with _opened(name, folder) as inner:
+                    _remove_special(inner, depth + 1)
 
 
 def _clear(root: int, folder: int, depth: int) -> bool:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
+from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 
@@ -38,6 +39,7 @@ class TableSource:
 def file_source(path: Path) -> TableSource:
     """Wrap a file as a source, detecting its format by magic bytes, then by extension. Raises `TableError`."""
     try:
+        require_no_output_link(path)
         with path.open("rb") as file:
             first = file.read(32)
         size = path.stat().st_size

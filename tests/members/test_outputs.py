@@ -89,10 +89,10 @@ async def test_a_job_that_fills_its_output_folders_says_so_and_continues_once_th
         assert "Missing" not in notices
         outputs = await first.jobs.outputs(job[:6])
         assert outputs["folder"] == str(cluster["m1"].folder.outputs / job[:16])
+        # The link `keys` was removed when the worker was killed.
         assert program_files(outputs) == [
             ("1.ckpt", "file"),
             ("2.ckpt", "file"),
-            ("keys", "link"),
             ("saw-right", "file"),
         ]
         bars = [line.partition(" ")[2] for line in await first.jobs.logs(job) if re.search(r"\d%", line)]
@@ -100,7 +100,7 @@ async def test_a_job_that_fills_its_output_folders_says_so_and_continues_once_th
         assert any("quota of 1 MiB" in line for line in await first.jobs.logs(job))
 
         for member in members:
-            assert len(program_files(await member.jobs.delete_outputs(job))) == 4
+            assert len(program_files(await member.jobs.delete_outputs(job))) == 3
         await cluster.until(lambda: backend.jobs(proposed.transaction)[0]["state"] == "done", 90)
         assert (await first.jobs.get(job))["failing"] == []
 

@@ -4,7 +4,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from node.programs.output_folder import OUTPUTS_FOLDER
+from node.base.output_links import OUTPUTS_FOLDER
 
 IMPORT_FOLDER = "data"
 OUTPUT_AS_DATA = "{} is in a job's output folder, which its program controls; to train on it, copy it to data/"

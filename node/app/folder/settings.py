@@ -42,6 +42,7 @@ from urllib.parse import unquote
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
 from node.base.errors import ExplainedError, describe_errors
+from node.base.output_links import OUTPUTS_FOLDER
 from node.base.types import OrgId, is_org_id
 from node.edge.compute.settings import Compute
 from node.edge.storage import NewerFormat, is_address
@@ -50,7 +51,6 @@ from node.ledger.contracts.privacy import GROUP_IDS, UNIT_CHARACTERS_MAX, is_uni
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 from node.ml.accounting import DEFAULT_DELTA
 from node.operator import whose
-from node.programs.output_folder import OUTPUTS_FOLDER
 from node.programs.quota import QUOTA_MB
 
 MODELS_KEPT_MIN = 4

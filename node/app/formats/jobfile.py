@@ -27,6 +27,7 @@ from node.app.formats.field_errors import explain_fields
 from node.app.formats.program_table import ProgramTable
 from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
+from node.base.output_links import require_no_output_link
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
@@ -447,6 +448,7 @@ def read_job_file(file: Path) -> dict[str, Any]:
     """
     form = "TOML" if file.suffix.lower() == ".toml" else "JSON"
     try:
+        require_no_output_link(file)
         if file.stat().st_size > FILE_BYTES_MAX:
             raise JobFileError(f"{file} is too large for a job file (limit: {FILE_BYTES_MAX} bytes)")
         content = file.read_bytes()

@@ -9,10 +9,11 @@ from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, field_validator, model_validator
 
+from node.base.output_links import require_no_output_link
 from node.learning.program.catalog import builtin_programs
 from node.learning.spec.recipe import EXTRA_FILES_MAX, SOURCE_CHARACTERS_MAX
 from node.programs.bundle import is_bundle, read_program
-from node.programs.extra_files import digest_of
+from node.programs.extra_files import digest_of, is_code
 
 
 def source_fields(source: str) -> dict[str, str]:
@@ -70,12 +71,15 @@ class ProgramTable(BaseModel):
             if len(names) > EXTRA_FILES_MAX:
                 raise ValueError(f"`files` includes more than {EXTRA_FILES_MAX} files")
             files = {name: digest_of(folder / name) for name in names}
+        if self.share_files and (code := next(filter(is_code, files), None)):
+            raise ValueError(f"{code} is code, which belongs in the program's folder where it is reviewed")
         shared = {"shared": {name: (folder / name).stat().st_size for name in files}} if self.share_files else {}
         return {"kind": "program", **(self.model_extra or {}), **shared, "files": files, **source_fields(source)}
 
 
 def expand_files(folder: Path, name: str) -> Iterator[str]:
     """The name itself, or for a folder the names of the files below it that aren't hidden."""
+    require_no_output_link(folder / name)
     if not (folder / name).is_dir():
         yield name
         return

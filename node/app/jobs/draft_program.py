@@ -14,9 +14,10 @@ from typing import Any, Final
 
 from node.app.formats.program_table import expand_files
 from node.base.errors import ExplainedError
+from node.base.output_links import require_no_output_link
 from node.learning.spec.recipe import EXTRA_FILES_MAX, INITIAL_ARRAYS
 from node.programs.bundle import PATH_PATTERN, SINGLE_FILE, conflicting_path, files_in, pack
-from node.programs.extra_files import CODE_SUFFIXES, digest_of
+from node.programs.extra_files import digest_of, is_code
 
 HEADER: Final = "# Drafted from "
 """How every drafted job file begins."""
@@ -162,6 +163,7 @@ def _overwrite_error(paths: Sequence[Path]) -> DraftFilesError:
 def _require_shareable(paths: Sequence[Path], out: Path, data: Path | None) -> None:
     names: list[str] = []
     for path in paths:
+        require_no_output_link(path)
         if not path.exists():
             raise DraftFilesError(f"{path} does not exist; give --file a file or folder, such as pretrained weights")
         if out.resolve().is_relative_to(path.resolve()):
@@ -184,8 +186,8 @@ def _require_shareable(paths: Sequence[Path], out: Path, data: Path | None) -> N
 def _why_not_shared(path: Path, name: str) -> str:
     if not re.fullmatch(PATH_PATTERN, name):
         return "use up to 8 levels of names made of letters, digits, '_', '-' and '.'"
-    if name.lower().endswith(CODE_SUFFIXES):
-        return "it is code, which belongs with your other modules, where participants review it"
+    if is_code(name):
+        return "it is code or package metadata, which belongs with your other modules, where participants review it"
     return "" if path.is_file() else "it is a broken link or a special file"
 
 

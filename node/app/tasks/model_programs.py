@@ -18,7 +18,7 @@ from node.base.work import WorkProgram
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
-from node.programs.extra_files import CODE_SUFFIXES
+from node.programs.extra_files import is_code
 
 WRAPPED: Final = ("train", "search", "validate", "predict")
 _TEMPLATE: Final = '''"""Lepton's built-in task `{kind}`, in the sandbox, for a model with the program below."""
@@ -76,7 +76,7 @@ def functions_of(kind: str, source: str) -> dict[str, Callable[..., Any]]:
 
     def run(item: Any, data: str | None, config: Mapping[str, Any]) -> Any:
         # The program could import it, and the operator has reviewed only the program.
-        if code := [name for name in config["files"] if name.lower().endswith(CODE_SUFFIXES)]:
+        if code := [name for name in config["files"] if is_code(name)]:
             raise inputs.InputError(
                 f"{code[0]} is code, which belongs in the program's folder: remove it from `files`."
             )

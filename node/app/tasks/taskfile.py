@@ -27,6 +27,7 @@ from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
 from node.app.tasks.model_programs import model_source, wrapper
 from node.base.errors import ExplainedError, describe_errors
+from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
@@ -118,6 +119,8 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
     Raises `TaskFileError`, `AmountError`, `OSError`.
     """
     task_store, files = TaskStore(Folder(root).tasks), [path.parent / name for name in task_file.files]
+    for file in files:
+        require_no_output_link(file)
     if task_file.program == "train" and task_file.data:
         raise TaskFileError(f"{path}: {NO_TRAINING_ON_DATA}")
     try:

@@ -5,6 +5,7 @@ import warnings
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from node.base.output_links import require_no_output_link
 from node.edge.vault.errors import SourceRefused
 
 IMAGE_SUFFIXES = frozenset({".jpg", ".jpeg", ".png", ".gif", ".bmp", ".tif", ".tiff", ".webp", ".dcm"})
@@ -21,6 +22,7 @@ def find_images(folder: Path) -> list[tuple[str, int]]:
     """All images as (path relative to the folder, size), sorted. Raises `SourceRefused`, `OSError`."""
     images = []
     for path in _files(folder):
+        require_no_output_link(path)
         if path.suffix.lower() not in IMAGE_SUFFIXES:
             raise SourceRefused(f"{path} is not an image: a folder can only be added if it contains nothing but images")
         images.append((path.relative_to(folder).as_posix(), path.stat().st_size))

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tokenize import TokenError
 
+from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import find_images, require_readable_images
@@ -82,6 +83,7 @@ class Source:
 
 def open_source(path: Path) -> Source:
     """Inspect a file or folder. Raises `SourceRefused` if it cannot be added."""
+    require_no_output_link(path)
     if path.is_dir():
         return _images(path)
     kind = KINDS.get(path.suffix.lower())

@@ -217,6 +217,7 @@ class StartedWorker:
 
     def _remove_scratch(self) -> None:
         if self._outputs is not None:
+            self._outputs.remove_special_files()
             self._outputs.report_discarded()
         if self._scratch is not None:
             with suppress(OSError):

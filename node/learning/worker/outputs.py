@@ -55,6 +55,8 @@ class WorkerOutputs:
         self._settings = settings
         self.folder = settings.folder or OutputFolder(scratch / "outputs")
         self.folder.create()
+        # The daemon may have been killed with the previous worker.
+        self.remove_special_files()
         self._quota = Quota(self.folder, settings.limit_mb, settings.advice, is_lasting=settings.folder is not None)
         self._is_reported = settings.folder is not None
         self.excess = self._quota.why_exceeded()
@@ -67,7 +69,7 @@ class WorkerOutputs:
             raise OutputFolderFull(self.excess)
 
     async def watch(self, process: ChildProcess) -> None:
-        """Kill the process once it exceeds a limit, busy or idle."""
+        """Kill the process once it exceeds a limit, busy or idle. Clean up when it exits."""
         rested_at_s = time.monotonic()
         while process.lives:
             await asyncio.sleep(CHECK_S)
@@ -77,6 +79,7 @@ class WorkerOutputs:
             elif overdue_s > UNCHANGED_S or await asyncio.to_thread(self._quota.may_have_grown):
                 cpu_s = await self.check(process)
                 rested_at_s = time.monotonic() + REST_FACTOR * cpu_s
+        await asyncio.to_thread(self.remove_special_files)
 
     async def check(self, process: ChildProcess) -> float:
         """Measure the folder, and kill the process if it is full. Returns the CPU time that this took."""
@@ -89,6 +92,11 @@ class WorkerOutputs:
         reason, cpu_s = await asyncio.to_thread(measure)
         self._enforce(process, reason)
         return cpu_s
+
+    def remove_special_files(self) -> None:
+        """Delete the links, pipes and sockets of a program that has exited; blocking. Commands reject any that stay."""
+        with suppress(OSError):
+            self.folder.remove_special_files()
 
     def report_discarded(self) -> None:
         """Tell the operator if the folder is temporary and has files; blocking."""

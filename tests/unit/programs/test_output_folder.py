@@ -100,3 +100,18 @@ def test_open_accepts_only_regular_files_inside(outputs, secret, name):
         outputs.open(name)
 
     assert secret.read_text() == "secret"
+
+
+def test_only_links_pipes_and_sockets_are_removed(outputs, secret):
+    (outputs.path / "runs").mkdir()
+    (outputs.path / "runs" / "last.pt").write_text("weights")
+    (outputs.path / "runs" / "best.pt").symlink_to(secret)
+    (outputs.path / "folder").symlink_to(secret.parent)
+    os.mkfifo(outputs.path / "pipe")
+    os.mknod(outputs.path / "socket", stat.S_IFSOCK)
+    (outputs.path / "runs").chmod(0)
+
+    outputs.remove_special_files()
+
+    assert sorted(entry.path for entry in outputs.entries()) == ["runs", "runs/last.pt"]
+    assert secret.read_text() == "secret"
