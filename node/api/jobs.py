@@ -313,6 +313,7 @@ class Jobs:
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        unit: str = "",
     ) -> Outcome:
         """Approve a job and select the data to train on. The rows stay with this member.
 
@@ -330,6 +331,8 @@ class Jobs:
             missing: Codes that mean missing in this member's table, each as `COLUMN=CODE`.
             real: Values that only look like such codes, each as `COLUMN=VALUE`.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            unit: The privacy unit of another member's job, to confirm that it identifies a person in this data.
+                Required unless the data set's privacy budget or `[egress]` names it.
 
         Raises:
             InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
@@ -359,6 +362,7 @@ class Jobs:
                     data_set=full_name or rows.data_set,
                     basis=grant_id,
                     accept_range=accept_range,
+                    unit=unit,
                     read_as=(*read_as, *code_hints(missing, real)),
                 )
             )

@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 from rich.live import Live
-from rich.markup import escape
 from rich.table import Table
 
 from node.api import Member, Outcome
@@ -191,6 +190,13 @@ def approve(
     missing: Missing = None,
     real: Real = None,
     read_as: ReadAs = None,
+    unit: Annotated[
+        str,
+        typer.Option(
+            help="Confirm that the job's privacy unit, such as patient_id, identifies a person in your data. Required "
+            "for another member's job, unless you confirm at the prompt, or a privacy budget or [egress] names it."
+        ),
+    ] = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -198,9 +204,9 @@ def approve(
 
     Shows the job's protections and what the others will learn. On a terminal, it then asks for confirmation.
 
-    Your rows stay on this machine. The ledger permanently records your approval and your number of training rows or,
-    with a privacy unit, of persons. For a file it also records a salted hash; for a data set, its name, its version and
-    the grant that you use.
+    Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. A
+    private job counts all rows or, with a privacy unit, all persons. For a file the ledger also records a salted hash;
+    for a data set, its name, its version and the grant that you use.
 
     The grant's purpose must match the job's purpose exactly. If the grant ends, you are removed from the job.
 
@@ -217,7 +223,11 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
-    charge = "" if json else call_member(context.obj, lambda member: review_approval(member, job, dataset, ask=not yes))
+    charge = confirmed_unit = ""
+    if not json:
+        charge, confirmed_unit = call_member(
+            context.obj, lambda member: review_approval(member, job, dataset, ask=not yes)
+        )
 
     async def submit(member: Member) -> Outcome:
         outcome = await member.jobs.approve(
@@ -226,6 +236,7 @@ def approve(
             data_set=dataset,
             basis=basis or "",
             accept_range=accept_range or (),
+            unit=unit or confirmed_unit,
             missing=missing or (),
             real=real or (),
             read_as=read_as or (),
@@ -475,8 +486,8 @@ def _missing_approvals(job: Job) -> list[str]:
 def _progress(job: Job, status: Status) -> Table:
     worked_on = status["worked_on"] == job["id"]
     table = Table(
-        title=escape(sanitize(f"{job['name']}: {_state(job)}")),
-        caption=escape("\n".join(progress_lines(status))) if worked_on else None,
+        title=sanitize(f"{job['name']}: {_state(job)}"),
+        caption="\n".join(progress_lines(status)) if worked_on else None,
         caption_justify="left",
     )
     if boosting := job.get("boosting"):

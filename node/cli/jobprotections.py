@@ -30,16 +30,16 @@ def print_waived_protections(recipe: Any) -> None:
             print_note(line)
 
 
-async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> str:
+async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> tuple[str, str]:
     """Show what approving a job with this data set ("" for a file) means. With `ask`, confirm it on a terminal.
 
-    Returns the summary of the charge, which the approval's notes repeat. Raises `CommandError` if the user declines,
-    and `DaemonRefused` if the data set's budget does not allow the job.
+    Returns the summary of the charge, which the approval's notes repeat, and the privacy unit if it was confirmed.
+    Raises `CommandError` if the user declines, and `DaemonRefused` if the data set's budget does not allow the job.
     """
     details = await member.jobs.get(job)
     if details["state"] != "proposed":
         # The approval itself will fail with the reason.
-        return ""
+        return "", ""
     charge = await member.privacy.charge_summary(details["id"], data_set)
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
@@ -48,11 +48,15 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     for note in details["notes"]:
         print_note(note)
     # Without a terminal, running the command is the consent, as scripts expect.
-    if ask and _is_interactive():
-        with interruptible():
-            if not typer.confirm(f"Approve job {details['id'][:16]} and train on your data?"):
-                raise CommandError("cancelled; the job was not approved")
-    return charge
+    if not (ask and _is_interactive()):
+        return charge, ""
+    question, unit = f"Approve job {details['id'][:16]} and train on your data?", details["privacy_unit"] or ""
+    if unit:
+        question = f"This confirms that {unit!r} identifies a person, and publishes its number of values. {question}"
+    with interruptible():
+        if not typer.confirm(question):
+            raise CommandError("cancelled; the job was not approved")
+    return charge, unit
 
 
 def _is_interactive() -> bool:

@@ -64,7 +64,8 @@ async def propose_and_approve(
         proposed = await client.submit("training", *replace(proposal, terms=terms).call(protocol))
     _require(proposed, f"{shares[0].org} could not propose the job")
     async with cluster.client(shares[0].org) as client:
-        protections = (await client.job(proposed.transaction))["protections"]
+        details = await client.job(proposed.transaction)
+    protections, unit = details["protections"], details["privacy_unit"] or ""
     for note in proposal.notes if not proposal.aggregation.secure else ():
         screen.say(note)
     screen.say("Protections:")
@@ -76,7 +77,7 @@ async def propose_and_approve(
         "the proposal to reach all members",
         SETTLE_S_MAX,
     )
-    approvals = await asyncio.gather(*(_approve(cluster, share, proposed.transaction) for share in shares))
+    approvals = await asyncio.gather(*(_approve(cluster, share, proposed.transaction, unit) for share in shares))
     for share, outcome in zip(shares, approvals, strict=True):
         _require(outcome, f"{share.org} could not approve the job")
     screen.say(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
@@ -92,11 +93,11 @@ async def propose_and_approve(
     return proposed.transaction
 
 
-async def _approve(cluster: ProcessCluster, share: Share, job: bytes) -> Outcome:
+async def _approve(cluster: ProcessCluster, share: Share, job: bytes, unit: str) -> Outcome:
     async with cluster.client(share.org) as client:
         try:
             return await client.approve(
-                job, str(share.train.relative_to(cluster.folder(share.org))), read_as=share.read_as
+                job, str(share.train.relative_to(cluster.folder(share.org))), read_as=share.read_as, unit=unit
             )
         except DaemonRefused as error:
             raise ClusterError(f"{share.org} could not approve the job: {error}") from error

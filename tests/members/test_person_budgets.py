@@ -194,3 +194,19 @@ async def test_protocol_2_asks_for_an_upgrade(tmp_path):
 
         with pytest.raises(InvalidArgument, match=r"needs protocol version 3.* lepton network upgrade"):
             await owner.privacy.set_budget("visits", epsilon=8, unit=ID)
+
+
+async def test_the_owner_confirms_a_unit_that_no_budget_fixes(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        (cluster[M1].folder.root / "rows.csv").write_text(ROWS)
+        probe, honest = await propose(cluster, "visit_id"), await propose(cluster, ID)
+
+        for data in ({"data": "rows.csv"}, {"data_set": "visits"}):
+            with pytest.raises(DaemonRefused, match=r"exact number of distinct values.* --unit=visit_id$"):
+                await owner.jobs.approve(probe, **data)
+        with pytest.raises(DaemonRefused, match=r"per person \(visit_id\), not per person \(patient_id\)"):
+            await owner.jobs.approve(probe, "rows.csv", unit=ID)
+        await owner.jobs.approve(honest, "rows.csv", unit=ID)
+
+        assert [(await owner.jobs.get(id_))["rows"] for id_ in (probe, honest)] == [{}, {M1: 100}]

@@ -1,6 +1,7 @@
 """Prepares job approvals: selects this member's training data and validates it against the job."""
 
 import asyncio
+import shlex
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
@@ -26,7 +27,8 @@ from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
 from node.engine.training.sitting_out import leave_notes, pause_notes
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.job import JobSpec
-from node.learning.spec.privacy import delta_warnings
+from node.learning.spec.privacy import delta_warnings, describe_unit
+from node.ledger.contracts import privacy
 from node.ledger.contracts.training import Approve, JobState, JobView
 from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ml.ports import DeviceError, Learner, LearnerError, Statistics
@@ -89,11 +91,12 @@ class Approvals:
         raise OperatorRefusal(f"the job is {state}; only a proposed job can be approved")
 
     async def with_file(
-        self, job: JobView, data: str, accept_range: Collection[str] = (), read_as: Sequence[str] = ()
+        self, job: JobView, data: str, accept_range: Collection[str] = (), read_as: Sequence[str] = (), unit: str = ""
     ) -> PreparedApproval:
         """Prepare an approval that trains on a file or folder in the member's folder."""
         self._require_not_approved(job)
         self._require_acceptable(job)
+        self._require_confirmed_unit(job, unit, None)
         path = self._chooser.file(data)
         await self._require_no_bypass(path, ())
         hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
@@ -111,7 +114,13 @@ class Approvals:
         return PreparedApproval(approve, self._notes(statistics, charge))
 
     async def with_data_set(
-        self, job: JobView, data: str, basis: bytes, accept_range: Collection[str] = (), read_as: Sequence[str] = ()
+        self,
+        job: JobView,
+        data: str,
+        basis: bytes,
+        accept_range: Collection[str] = (),
+        read_as: Sequence[str] = (),
+        unit: str = "",
     ) -> PreparedApproval:
         """Prepare an approval that trains on the latest version of a data set in the vault.
 
@@ -121,6 +130,7 @@ class Approvals:
         self._require_not_approved(job)
         self._require_acceptable(job)
         charge = charge_summary(self._state, job, data, self._org)
+        self._require_confirmed_unit(job, unit, privacy.unit_of(self._state, data))
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
         hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
@@ -168,6 +178,21 @@ class Approvals:
             )
         if (why := why_inconsistent(job) or self._why_not(job)) is not None:
             raise OperatorRefusal(why)
+
+    def _require_confirmed_unit(self, job: JobView, given: str, budgeted: str | None) -> None:
+        """The approval publishes the exact number of a unit's values, so another member must not choose it alone."""
+        unit = job.privacy_unit
+        if given and given != unit:
+            raise OperatorRefusal(
+                f"the job's ε is per {describe_unit(unit)}, not per {describe_unit(given)}; if that is wrong for your "
+                "data, refuse the job"
+            )
+        if unit is not None and job.proposer != self._org and unit not in (given, budgeted, self._egress.unit):
+            raise OperatorRefusal(
+                f"the job's privacy unit is {unit}: approving publishes its exact number of distinct values, and ε "
+                "protects a person only if it identifies persons in your data. To confirm that it does, approve with "
+                + shlex.quote(f"--unit={unit}")
+            )
 
     def _why_not(self, job: JobView) -> str | None:
         return _why_wrong_direction(job) or self._egress.why_not(job) or self._why_wrong_terms(job)

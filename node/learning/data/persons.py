@@ -16,7 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.learning.data.datasets import Examples, Indices
-from node.learning.data.table import Rows, read_cells
+from node.learning.data.table import Mask, Rows, read_cells
 from node.learning.program.loader import ProgramError
 from node.learning.spec.recipe import GROUP_IDS, Recipe
 from node.ml.ports import LearnerError
@@ -45,12 +45,13 @@ def with_persons(recipe: Recipe, rows: Rows, path: Path) -> Rows:
         cells, numbers, source = _group_ids(rows.examples), rows.examples.indices + 1, f"{GROUP_IDS}, example"
     else:
         (cells, numbers), source = read_cells(path, recipe.privacy_unit, rows), f"column {recipe.privacy_unit}, row"
-    persons = _persons(cells, lambda index: f"{source} {numbers[index]}")
+    persons = _persons(cells, rows.kept, lambda index: f"{source} {numbers[index]}")
     notes = [
         f"{source}s {numbers[first]} and {numbers[second]}: the ids differ only in case or leading zeros, and count as "
         "two persons; if they are one, write them alike, or ε does not cover that person"
         for first, second in _similar_rows(persons)
     ]
+    persons = persons if rows.kept is None else persons.filter(pa.array(rows.kept))
     return replace(rows, persons=persons, notes=(*rows.notes, *notes))
 
 
@@ -60,9 +61,36 @@ def person_indices(rows: Rows) -> Indices | None:
 
 
 def published_count(rows: Rows) -> int:
-    """What an approval publishes about these training rows: the number of persons if they are set, or else of rows."""
+    """What a private job's approval publishes: the number of the file's persons if they are set, or else of its rows.
+
+    It has no noise, so it includes the unlabelled ones: the proposer chooses which labels count as missing.
+    """
+    return rows.count + rows.unlabelled if rows.persons is None else len(rows.persons.dictionary)
+
+
+def is_published_count(count: int, rows: Rows) -> bool:
+    """Whether a private job's approval of these rows can have this count. Before 0.5.0, it omitted unlabelled ones."""
     indices = person_indices(rows)
-    return rows.count if indices is None else len(np.unique(indices))
+    return count in (published_count(rows), rows.count if indices is None else len(np.unique(indices)))
+
+
+def with_unlabelled(recipe: Recipe, rows: Rows) -> Rows:
+    """In a private job, append a row of weight 0 for each unlabelled one.
+
+    Otherwise the scale of the noise and the duration of a round would reveal how many rows have a label. The new rows
+    are copies of labelled ones, because the cells of unlabelled rows need not be valid.
+    """
+    if recipe.privacy is None or not rows.unlabelled:
+        return rows
+    padded = rows.part(np.arange(rows.count + rows.unlabelled) % rows.count)
+    weights = np.ones(padded.count) if padded.weights is None else padded.weights
+    weights[rows.count :] = 0
+    if rows.persons is None:
+        return replace(padded, weights=weights)
+    ids, indices = rows.persons.dictionary, np.resize(rows.persons.indices.to_numpy(), padded.count)
+    absent = np.setdiff1d(np.arange(len(ids)), indices)
+    indices[rows.count : rows.count + len(absent)] = absent
+    return replace(padded, weights=weights, persons=pa.DictionaryArray.from_arrays(indices, ids))
 
 
 def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
@@ -91,19 +119,25 @@ def _group_ids(examples: Examples) -> pa.Array:
     return pa.array([id_.decode(errors="backslashreplace") for id_ in examples.group_ids()], pa.string())
 
 
-def _persons(cells: pa.Array, place_of: Callable[[int], str]) -> pa.DictionaryArray:
-    """Return each row's canonical id. `place_of` says where the row at an index is."""
+def _persons(cells: pa.Array, is_labelled: Mask | None, place_of: Callable[[int], str]) -> pa.DictionaryArray:
+    """Return each row's canonical id, or null for an unlabelled row's invalid one. `place_of` locates a row."""
     if pa.types.is_nested(cells.type):
         raise LearnerError(f"Invalid id in {place_of(0)}: it has type {cells.type}, but must be a number or text.")
     exact_max = _EXACT_MAX.get(cells.type, 0)
     cells = as_text(cells) if pa.types.is_temporal(cells.type) else plain(cells)
     cells = normalize_text(cells) if pa.types.is_string(cells.type) else cells
-    encoded, ids = cells.dictionary_encode(null_encoding="encode"), []
+    encoded, ids = cells.dictionary_encode(null_encoding="encode"), list[str | None]()
+    errors: dict[int, ValueError] = {}
     for code, value in enumerate(encoded.dictionary.to_pylist()):
         try:
             ids.append(_canonical(value, exact_max))
         except ValueError as error:
-            raise LearnerError(f"Invalid id in {place_of(encoded.indices.index(code).as_py())}: {error}.") from error
+            ids.append(None)
+            errors[code] = error
+    codes = encoded.indices.to_numpy()
+    is_invalid = np.isin(codes, list(errors))
+    if len(invalid := np.flatnonzero(is_invalid if is_labelled is None else is_invalid & is_labelled)):
+        raise LearnerError(f"Invalid id in {place_of(int(invalid[0]))}: {errors[codes[invalid[0]]]}.")
     return pa.array(ids, pa.string()).dictionary_encode().take(encoded.indices)
 
 

@@ -91,7 +91,7 @@ def summarize(
     return (
         {
             "kind": "done",
-            "rows": published_count(rows),
+            "rows": rows.count if recipe.privacy is None else published_count(all_rows),
             "notes": notes,
             "reading": all_rows.reading,
             "outside": outside,

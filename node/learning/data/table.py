@@ -86,7 +86,10 @@ class Rows:
     nonresponses: Mapping[str, Collection[float]] = field(default_factory=dict)
     """For each column, the codes whose value labels say that there is no value."""
     persons: pa.DictionaryArray | None = None
-    """The id of each row's person, once `persons.with_persons` has read them for a job with a privacy unit."""
+    """The id of each row's person, once `persons.with_persons` has read them for a job with a privacy unit.
+
+    The dictionary has all of the file's persons, including those without a labelled row.
+    """
 
     @property
     def unlabelled(self) -> int:
@@ -144,7 +147,7 @@ def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[s
 
 
 def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumbers]:
-    """Read a column of ids without converting it, for the `rows` that came from this file, with their row numbers.
+    """Read a column of ids without converting it, with the row numbers. It covers unlabelled rows, unlike `rows`.
 
     Value labels don't replace the ids, and one such as "Unknown" makes its id missing. Raises `LearnerError`.
     """
@@ -154,8 +157,6 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
     table, numbers = joined(checked_batches(path, opened.batches))
     if len(numbers) != rows.count + rows.unlabelled:
         raise LearnerError(f"{path.name} changed while it was read. Use a copy that nothing writes to.")
-    if rows.kept is not None:
-        table, numbers = select_rows(table, numbers, rows.kept)
     cells = to_canonical_type(table[column].combine_chunks())
     if placeholders := list(opened.nonresponses.get(column, ())):
         cells = pc.if_else(

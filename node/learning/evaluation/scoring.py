@@ -17,7 +17,7 @@ import numpy as np
 from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
-from node.learning.data.persons import published_count, with_persons
+from node.learning.data.persons import is_published_count, with_persons
 from node.learning.data.table import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.forest_outputs import notes_on_categories
@@ -109,8 +109,9 @@ def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> 
     rows = with_persons(recipe, rows, data)
     is_held_out = held_out_mask(recipe, rows, data, bytes.fromhex(split.key))
     count = int(is_held_out.sum())
-    approved = published_count(rows) if recipe.privacy is not None else rows.count - count
-    if approved != split.approved_rows or split.validation_rows not in (None, count):
+    approved = split.approved_rows
+    is_same = approved == rows.count - count if recipe.privacy is None else is_published_count(approved, rows)
+    if not is_same or split.validation_rows not in (None, count):
         raise LearnerError(
             "Cannot reproduce the job's validation rows: the split has different row counts than during the job. "
             "Restore held-out.key in the member's folder from a backup, or check that load_data is deterministic."

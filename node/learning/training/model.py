@@ -180,7 +180,9 @@ def train(
     if recipe.privacy is not None:
         network = load(preprocessing, base)
         batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
-        return _train_private(preprocessing, base, network, batches, persons, training_round, add_noise, on_failed_rows)
+        return _train_private(
+            preprocessing, base, network, batches, persons, weights, training_round, add_noise, on_failed_rows
+        )
     seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}{secret or ''}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
@@ -226,6 +228,7 @@ def _train_private(
     network: nn.Module,
     batches: Batches,
     persons: Indices | None,
+    weights: Floats | None,
     training_round: int,
     add_noise: bool,
     on_failed_rows: Callable[[FailedRows], None],
@@ -237,7 +240,15 @@ def _train_private(
     with nullcontext() if instance is None else instance.training(), training_mode(network, recipe):
         loss_of, step = loss_function(recipe), stepper(recipe, network, masters, training_round)
         loss, failed = train_privately(
-            recipe, network, batches, loss_of, step, training_round=training_round, persons=persons, add_noise=add_noise
+            recipe,
+            network,
+            batches,
+            loss_of,
+            step,
+            training_round=training_round,
+            persons=persons,
+            weights=weights,
+            add_noise=add_noise,
         )
         parameters = with_base_buffers(preprocessing, dump(preprocessing, network, masters), base)
     if failed is not None:

@@ -15,6 +15,7 @@ from torch import nn
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Indices
 from node.learning.data.holdout import HOLDOUT_DIVISOR
+from node.learning.data.table import Floats
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -39,13 +40,14 @@ def train_privately(
     *,
     training_round: int,
     persons: Indices | None = None,
+    weights: Floats | None = None,
     add_noise: bool = True,
 ) -> tuple[float, FailedRows | None]:
     """Take one noisy step per epoch. Return the last epoch's loss and the failed rows, which must stay on this member.
 
-    `batches` holds all the rows that the ledger's count covers, and held-out rows have weight 0. `step` applies and
-    clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each row's person. Only
-    local previews may turn off `add_noise`. Raises `LearnerError`.
+    `batches` holds all the rows that the ledger's count covers. Held-out and unlabelled rows have `weights` of 0.
+    `step` applies and clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each
+    row's person. Only local previews may turn off `add_noise`. Raises `LearnerError`.
     """
     privacy, epochs = recipe.privacy, recipe.training.epochs
     assert privacy is not None, "the job is private"
@@ -56,7 +58,7 @@ def train_privately(
             f"{privacy.rounds}. Propose a new job for more rounds."
         )
     deviation = privacy.max_grad_norm * noise_multiplier(privacy.cost, privacy.rounds * epochs) if add_noise else 0.0
-    groups = None if persons is None else PersonGroups(persons)
+    groups = None if persons is None else PersonGroups(persons, weights)
     # The actual number of training rows or persons depends on the data, so divide by its expectation.
     divisor = (batches.rows if groups is None else groups.count) * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
     examples = ExampleGradients(recipe, network, batches, loss_of)

@@ -6,20 +6,22 @@ import numpy as np
 import torch
 
 from node.learning.data.datasets import Indices
+from node.learning.data.table import Floats
 
 
 class PersonGroups:
     """An order of the rows in which each person's are consecutive."""
 
-    def __init__(self, persons: Indices) -> None:
-        """`persons` has an integer for each row, which is equal for the rows of one person."""
+    def __init__(self, persons: Indices, weights: Floats | None = None) -> None:
+        """`persons` has an integer for each row, equal for the rows of one person. Means omit rows of weight 0."""
         order = np.argsort(persons, kind="stable")
         sizes = np.unique(persons, return_counts=True)[1]
         self.count = len(sizes)
         self.order = torch.from_numpy(order)
         self._ranks = np.repeat(np.arange(self.count), sizes)
         """The person at each position of `order`, numbered from 0."""
-        self._sizes = sizes.astype(np.float64)
+        is_counted = np.ones(len(order)) if weights is None else weights[order] > 0
+        self._sizes = np.maximum(np.bincount(self._ranks, is_counted), 1.0)
         self._ends = np.cumsum(sizes)
 
     def means(self, chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:

@@ -24,7 +24,7 @@ from node.learning.data.datasets import PARTITION_VARIABLE, Indices
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
-from node.learning.data.persons import person_indices
+from node.learning.data.persons import person_indices, with_unlabelled
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
 from node.learning.data.table import Floats, Rows
@@ -279,7 +279,7 @@ class Worker:
             rows, held_out = split_holdout(
                 preprocessing.recipe, self._load(header, preprocessing.recipe), data, _split_key(header)
             )
-            self._loaded = None
+            self._loaded, rows = None, with_unlabelled(preprocessing.recipe, rows)
             self._dataset = _Dataset(
                 key, preprocessing, *training_data(preprocessing, rows), held_out, person_indices(rows)
             )

@@ -133,15 +133,16 @@ def test_a_proposal_and_an_approval_show_the_protections(output_of):
 
 @pytest.mark.parametrize(("options", "answer", "approvals"), [([], "n\n", 0), ([], "y\n", 1), (["--yes"], "", 1)])
 def test_on_a_terminal_an_approval_needs_confirmation(tmp_path, monkeypatch, options, answer, approvals):
-    member = FakeMember(JOB | {"state": "proposed"})
+    member = FakeMember(JOB | {"state": "proposed", "privacy_unit": "patient_id"})
     monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
     monkeypatch.setattr("node.cli.jobprotections._is_interactive", lambda: True)
 
-    CliRunner().invoke(
+    result = CliRunner().invoke(
         lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=answer
     )
 
     assert member.accepted == approvals
+    assert ("'patient_id' identifies a person" in result.output) == (not options)
 
 
 def test_with_json_an_approval_prints_only_the_document(output_of):

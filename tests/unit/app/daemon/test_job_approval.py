@@ -37,7 +37,7 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
-    unset = dict.fromkeys(("privacy_cost", "current", "study", "stops_after"))
+    unset = dict.fromkeys(("privacy_cost", "privacy_unit", "current", "study", "stops_after"))
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": ()}
     return SimpleNamespace(id=JOB, terms=terms, active=True, exact=False, **proposal, **unset)
 

@@ -147,12 +147,12 @@ def test_ids_that_may_be_spellings_of_one_get_a_warning(tmp_path, ids):
     assert any("rows 1 and 3: the ids differ only in case or leading zeros" in note for note in summary["notes"])
 
 
-def test_only_persons_with_a_labelled_row_are_counted(tmp_path):
+def test_persons_without_a_labelled_row_are_counted_too(tmp_path):
     path = tmp_path / "rows.csv"
     path.write_text("patient_id,age,ill\n1,50,\n2,50,\n,50,\n2,51,1\n3,52,0\n3,53,1\n")
 
     assert rows_of(path).persons.to_pylist() == ["2", "3", "3"]
-    assert summarize(encoded(), path)[0]["rows"] == 2
+    assert summarize(encoded(), path)[0]["rows"] == 3
 
 
 def test_a_persons_side_of_the_split_depends_only_on_the_id_and_the_key(tmp_path):
