@@ -1,6 +1,7 @@
 """`lepton network invite`, `join`, `discover` and `applicants`, and the delivery of an applicant's public keys."""
 
 import asyncio
+import shlex
 from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
@@ -105,9 +106,8 @@ def discover(
     print_table("On the local network", ["organisation", "code", "network", "network code"], rows)
     for entry in nearby:
         if entry.invite:
-            print_text(
-                f"To join {sanitize(entry.network, keep_newlines=False)}, run: lepton network join {entry.invite}"
-            )
+            network = sanitize(entry.network, keep_newlines=False)
+            print_text(f"To join {network}, run: lepton network join {shlex.quote(entry.invite)}")
 
 
 def applicants(context: typer.Context, json: Json = False) -> None:

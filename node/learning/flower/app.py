@@ -2,6 +2,7 @@
 
 import importlib
 import re
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -78,9 +79,10 @@ class NodeConfig(dict[str, Any]):
 
     def __missing__(self, key: str) -> NoReturn:
         error = KeyError(key)
+        value, data = (shlex.quote(f"{key}={text}") for text in ("VALUE", '"{data-path}"'))
         error.add_note(
-            f"context.node_config has only {', '.join(self)}. Draft the job again with --node-config '{key}=VALUE'. "
-            f"""For the member's data, that is --node-config '{key}="{{data-path}}"'."""
+            f"context.node_config has only {', '.join(self)}. Draft the job again with --node-config {value}. "
+            f"For the member's data, that is --node-config {data}."
         )
         raise error
 

@@ -1,5 +1,7 @@
 """Reads tasks, compute offers and leases."""
 
+import shlex
+
 from node.app.common.timestamps import iso, now_ms
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -40,7 +42,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
         reason = f" ({refusal_message(tasks.NAME, *refusal)})"
     raise OperatorRefusal(
         f"you may not compute on {data}{reason}: ask {owner} with lepton data request {data} --operation compute "
-        f"--purpose {purpose or 'PURPOSE'!r}, and wait until it is granted"
+        f"--purpose {shlex.quote(purpose or 'PURPOSE')}, and wait until it is granted"
     )
 
 

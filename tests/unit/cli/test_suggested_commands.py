@@ -1,0 +1,48 @@
+"""Suggested commands quote other members' text, so that a shell reads it as one word."""
+
+import ast
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+import node
+from node.learning.flower.app import NodeConfig, Settings
+
+COMMAND = re.compile(r"(\blepton( [\w@=/-]+)* |--[a-z-]+[ =])['\"]?[\w@=/.-]*$")
+FREE_TEXT = re.compile(r"\b(column|level|cohort|label|purpose|unit|key|invite|exposure|reason|value)\b(?!\.data)")
+"""Names of values that, unlike ids and the names of members and data sets, may contain any character."""
+
+
+def unquoted_arguments(source):
+    nodes = list(ast.walk(ast.parse(source)))
+    quoted = {call.args[0] for call in nodes if isinstance(call, ast.Call) and ast.unparse(call.func) == "shlex.quote"}
+    for text in set(nodes) - quoted:
+        before = ""
+        for part in text.values if isinstance(text, ast.JoinedStr) else ():
+            if isinstance(part, ast.Constant):
+                before += part.value
+                continue
+            value = ast.unparse(part.value)
+            if COMMAND.search(before) and FREE_TEXT.search(value) and not re.search(r"shlex|option", value):
+                yield value
+            before += "X"
+
+
+def test_no_suggested_command_has_unquoted_free_text():
+    sources = {path: path.read_text(encoding="utf-8") for path in Path(node.__file__).parent.rglob("*.py")}
+
+    assert list(unquoted_arguments('f"run lepton data request {data} --purpose {purpose!r}"')) == ["purpose"]
+    assert [(path.name, value) for path, source in sources.items() for value in unquoted_arguments(source)] == []
+
+
+def test_a_flower_apps_key_is_one_word():
+    key = "a'; $(id) '"
+    config = NodeConfig(Settings("", {}), "data", "files")
+
+    with pytest.raises(KeyError) as raised:
+        config[key]
+
+    command = raised.value.__notes__[0].rpartition("that is ")[2].removesuffix(".")
+    assert shlex.split(command) == ["--node-config", f'{key}="{{data-path}}"']
