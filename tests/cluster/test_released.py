@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tarfile
 from contextlib import suppress
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
@@ -30,21 +31,27 @@ HEADS = {
     "ca06ee8": "b83487d8434e7b8a33dc6264970258649b945d5402242988e7e935c1b803bee3",
     "88e1904": "5f5b0a5a3fc4cb697a510a8ef38dbe7fd97af3d5959a8f8f8d01c08ab7338e0d",
     "cf12a14": "07c59a51a49a6f37f1fa43aa4d1fa918faeb33f4a8a7a69d253599d2face1ef8",
+    "05d26f6": "41e8f4d87d75384fc517c9ca1b9e300e46a3d2111b6ad068944e2b0df3b395ac",
 }
-PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2}
+PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3}
 PROBABILITIES = {
     "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "cf12a14": [0.9617158609290787, 0.790434760470178, 0.5112306619509283],
+    "05d26f6": [0.9614849690669965, 0.7943198211294452, 0.615347026262643],
 }
 """What each release predicted for the first rows."""
 PROGRAM_PROBABILITIES = {
     "88e1904": [0.9922637297193085, 0.9222179961121453, 0.28924662009105145],
     "cf12a14": [0.9818775236388021, 0.8822639431459791, 0.36118371233299773],
+    "05d26f6": [0.9851825858362773, 0.8784566421642122, 0.24241140315659201],
 }
+TREE_PROBABILITIES = [0.789459983302168, 0.7216751360040394, 0.5676125509946424]
+TRIAL_EXPIRES = date(2027, 12, 28)
+"""The last day of the study in 05d26f6."""
 EARLY_ROUND = 8
 """The running job of 88e1904 has finished 5 of its 40 rounds."""
-SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14"])
+SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6"])
 
 
 def lepton(*words: object) -> str:
@@ -108,7 +115,26 @@ def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Pa
     assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(expected[release], abs=tolerance)
 
 
-@pytest.mark.parametrize("release", ["cf12a14"])
+@pytest.mark.parametrize("release", ["05d26f6"])
+def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None:
+    model, held_out = network / "trees-model.safetensors", network / "held_out" / "cleveland.csv"
+
+    lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
+
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(TREE_PROBABILITIES, abs=1e-12)
+
+
+@pytest.mark.parametrize("release", ["05d26f6"])
+@pytest.mark.parametrize("kind", ["cox", "km", "table1"])
+def test_the_released_result_pages_verify(network: Path, kind: str) -> None:
+    page, genesis = network / f"result-{kind}.html", network / "genesis.json"
+
+    verified = json.loads(lepton("verify", page, "--genesis", genesis, "--json"))
+
+    assert (verified["holds"], verified["result"]["kind"]) == (True, kind)
+
+
+@pytest.mark.parametrize("release", ["cf12a14", "05d26f6"])
 def test_the_released_model_card_verifies(network: Path) -> None:
     card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
 
@@ -151,7 +177,7 @@ async def finish_released_work(network: Path, release: str, *, stops_early: bool
 
     assert (finished["state"], finished["left_out"]) == ("done", {})
     assert finished["training_round"] >= (EARLY_ROUND if stops_early else finished["rounds"])
-    assert finished["aggregation"]["secure"] is (release == "cf12a14")
+    assert finished["aggregation"]["secure"] is (PROTOCOLS[release] >= 2)
     assert json.loads(squares)["value"] == 2470
 
 
@@ -160,6 +186,19 @@ async def assert_budget_is_kept(network: Path) -> None:
         (budget,) = await member.privacy.show("budgeted")
 
     assert (budget["epsilon"], budget["spent_epsilon"], budget["charges"]) == (8, 0, [])
+
+
+async def assert_study_answers_as_it_did(network: Path) -> None:
+    expected = json.loads((network / "result-cox.json").read_text())
+    async with Member(network / "cleveland") as member:
+        results = [await member.stats.result(expected["id"])]
+        if datetime.now(UTC).date() < TRIAL_EXPIRES:
+            study = (network / "trial-study").read_text().strip()
+            results.append(await member.stats.cox("Surv(days, died) ~ age + arm", study=study))
+
+    for result in results:
+        assert result.json["terms"] == [pytest.approx(term, rel=1e-9) for term in expected["terms"]]
+        assert (result.json["rows"], result.json["events"]) == (expected["rows"], expected["events"])
 
 
 async def upgrade(network: Path, site, protocol: int) -> None:
@@ -197,8 +236,12 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         await site.start()
         if release != "ca06ee8":
             await finish_released_work(network, release, stops_early=stops_early)
+        if release == "05d26f6":
+            await assert_study_answers_as_it_did(network)
         await upgrade(network, site, PROTOCOLS[release])
-        if release == "cf12a14":
+        if release == "05d26f6":
+            await assert_study_answers_as_it_did(network)
+        if PROTOCOLS[release] >= 2:
             await assert_budget_is_kept(network)
         found = await asyncio.to_thread(lepton, "--dir", network / "cleveland", "task", "run", task, "--json")
         statuses = await site.same_head()
