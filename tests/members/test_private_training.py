@@ -81,7 +81,7 @@ async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(
             lines = [f"p{row % persons[org]},{20 + row % 70},{int(row % 70 > 30)}\n" for row in range(rows[org])]
             (file := cluster[org].folder.root / "visits.csv").write_text("patient_id,age,ill\n" + "".join(lines))
             async with client(cluster[org]) as member:
-                await member.jobs.approve(id_, file)
+                await member.jobs.approve(id_, file, unit="patient_id")
         await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
         job = job_of(cluster, id_)
         async with client(cluster[M1]) as member:
