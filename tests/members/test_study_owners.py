@@ -1,10 +1,15 @@
 """Queries without a data owner need its consent. The analyst submits its transactions without a client's checks."""
 
+import asyncio
+
 import pytest
+from typer.testing import CliRunner
 
 from node.api import InvalidArgument
+from node.cli.main import lepton
 from node.ledger.contracts import studies
 from node.operator import OperatorRefusal
+from tests.members.test_web import dashboard
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
@@ -94,3 +99,21 @@ async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_afte
 
         with pytest.raises(OperatorRefusal, match=EXPOSED):
             await net.approve("m1")
+
+
+async def test_the_command_and_the_dashboard_explain_the_choice_and_default_to_no():
+    async with study_cluster(2, analyst=False) as net, dashboard(net.cluster) as (m1, _, browser):
+        denied, allowed = (await net.propose()).hex(), (await net.start()).hex()
+
+        words = ["--dir", str(m1.folder.root), "study", "withdraw", denied]
+        output = (await asyncio.to_thread(CliRunner().invoke, lepton, words)).output
+        page = (await browser.open(f"/studies/{allowed}"))[2]
+        await browser.open("/do/studies.withdraw", {"study": allowed, "allow_without_me": "yes"})
+
+        ended = [net.read("m1", "study", study=study) for study in (denied, allowed)]
+        assert [(study["state"], study["allow_without"]) for study in ended] == [
+            ("withdrawn", []),
+            ("withdrawn", ["m1"]),
+        ]
+        assert "To allow it, pass --allow-without-me" in output
+        assert '<input type="checkbox" name="allow_without_me" value="yes">Permanently allow' in page
