@@ -197,7 +197,10 @@ async def assert_study_answers_as_it_did(network: Path) -> None:
             results.append(await member.stats.cox("Surv(days, died) ~ age + arm", study=study))
 
     for result in results:
-        assert result.json["terms"] == [pytest.approx(term, rel=1e-9) for term in expected["terms"]]
+        for term, released in zip(result.json["terms"], expected["terms"], strict=True):
+            assert term == {
+                key: value if key == "name" else pytest.approx(value, rel=1e-9) for key, value in released.items()
+            }
         assert (result.json["rows"], result.json["events"]) == (expected["rows"], expected["events"])
 
 

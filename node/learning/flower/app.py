@@ -79,9 +79,9 @@ class NodeConfig(dict[str, Any]):
 
     def __missing__(self, key: str) -> NoReturn:
         error = KeyError(key)
-        value, data = (shlex.quote(f"{key}={text}") for text in ("VALUE", '"{data-path}"'))
+        example, data = (shlex.quote(f"{key}={text}") for text in ("VALUE", '"{data-path}"'))
         error.add_note(
-            f"context.node_config has only {', '.join(self)}. Draft the job again with --node-config {value}. "
+            f"context.node_config has only {', '.join(self)}. Draft the job again with --node-config {example}. "
             f"For the member's data, that is --node-config {data}."
         )
         raise error
