@@ -19,6 +19,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobOptions, JobState, JobTerms, Used, job
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
+from tests.members.test_web import dashboard
 from tests.tools.proposals import proposal
 from tests.tools.sharing import PURPOSE, add_rows, client, say
 
@@ -210,3 +211,10 @@ async def test_the_owner_confirms_a_unit_that_no_budget_fixes(tmp_path):
         await owner.jobs.approve(honest, "rows.csv", unit=ID)
 
         assert [(await owner.jobs.get(id_))["rows"] for id_ in (probe, honest)] == [{}, {M1: 100}]
+
+
+async def test_the_dashboard_asks_to_confirm_the_unit():
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (_, _, browser):
+        page = (await browser.open(f"/jobs/{await propose(cluster, ID)}"))[2]
+
+    assert f'name="unit" value="{ID}" required> {ID} identifies a person in my data' in page
