@@ -86,7 +86,14 @@ class OperatorBackend(Protocol):
         ...
 
     async def approve(
-        self, job: bytes, data: str, data_set: str, basis: bytes, accept_range: Sequence[str], read_as: Sequence[str]
+        self,
+        job: bytes,
+        data: str,
+        data_set: str,
+        basis: bytes,
+        accept_range: Sequence[str],
+        read_as: Sequence[str],
+        unit: str,
     ) -> Outcome:
         """Check a file or a data set against the job, approve the job with it, and wait for the block."""
         ...
@@ -216,6 +223,7 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
                 request.basis,
                 tuple(request.accept_range),
                 tuple(request.read_as),
+                request.unit,
             )
             return _to_wire(outcome)
 

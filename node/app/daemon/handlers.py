@@ -240,6 +240,7 @@ class Backend:
         basis: bytes,
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        unit: str = "",
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -249,9 +250,9 @@ class Backend:
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
         if data_set:
-            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as)
+            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
         else:
-            prepared = await self._approvals.with_file(job, data, accept_range, read_as)
+            prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
         method, payload = "approve", encode(prepared.approve)
         if job.aggregation.secure:
             try:

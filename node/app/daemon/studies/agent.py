@@ -19,7 +19,7 @@ from node.base.types import Digest, Height, OrgId
 from node.core.averaging.round_plan import ledger_reason
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
-from node.engine.training.algorithms.statistics import computation_of, study_of
+from node.engine.training.algorithms.statistics import study_of
 from node.engine.training.secure import JobKeyStore
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX, view
@@ -94,7 +94,7 @@ class QueryAgent(Capability):
         """Why this member cannot approve the query; None if it can. The reason may be published."""
         if (why := why_invalid(self._state, study, query, self._now_ms())) is not None:
             return why
-        if (why := self._data.why_not(study, computation_of(study, query).length)) is not None:
+        if (why := self._data.why_not_asked(study, query)) is not None:
             return why
         asked = decode_recipe(query.terms.recipe)
         if isinstance(asked, Validate) and (why := self._data.held_out.why_not(asked, study.terms.owners)) is not None:
