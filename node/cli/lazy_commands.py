@@ -49,7 +49,7 @@ class LazyGroup(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Reject a link in an output folder in any argument, so that no command has to remember to."""
-        for word in args:
+        for word in map(str, args):
             require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
         return super().resolve_command(ctx, args)
 
