@@ -4,6 +4,7 @@ import re
 import shlex
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ from node.api.snapshots import Origin, as_stream, column_changes, read_origin, r
 from node.api.tables import Checked, check, registered_schema
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns, registration
+from node.app.folder.withdrawals import WithdrawalFiles
 from node.app.formats.checks.data import description_problems
 from node.app.formats.checks.values import name_problems
 from node.base.types import OrgId
@@ -42,6 +44,7 @@ from node.ledger.contracts.contract import view
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
+    from node.api.data_uses import Use
     from node.edge.databases.snapshot import Snapshot
 
 
@@ -338,7 +341,10 @@ class Data:
         return Extracted(selected.number, tuple(files))
 
     async def remove(self, name: str, *, version: int | None = None) -> Removed:
-        """Delete a version and its key from the vault. Its ledger entry and other members' replicas remain."""
+        """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
+
+        Its ledger entry and other members' replicas remain.
+        """
         session, vault = self._session, await self._session.vault()
         if (damage := _find_corruption(vault, name, version)) is not None:
             session.say(damage.reason)
@@ -357,7 +363,11 @@ class Data:
         warning = (
             "It can then be restored only from other members' replicas." if live_replicas else "This cannot be undone."
         )
-        session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}"))
+        uses = self._read_uses(selected)
+        notes = tuple(use.effect for use in uses)
+        session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}", notes=notes))
+        for withdrawal in filter(None, (use.withdrawal for use in uses)):
+            WithdrawalFiles(Folder(session.folder)).add(withdrawal)
         return Removed(selected.number, await run_in_thread(lambda: vault.remove(selected)), live_replicas)
 
     async def _describe(
@@ -401,6 +411,15 @@ class Data:
         vault.published(version, outcome.transaction)
         await Sharing(self._session).ask_for_copies(new.name, version.root, new.holders)
         return version, outcome
+
+    def _read_uses(self, version: Version) -> Sequence["Use"]:
+        # Imported lazily: loads the catalogue of programs.
+        from node.api.data_uses import uses_of
+
+        if not (ledger := Folder(self._session.folder).ledger).exists():
+            return ()
+        with closing(SqliteReader(ledger, frozen=True)) as state:
+            return tuple(uses_of(state, self._session.settings.org_id, version.data, version.root))
 
     def _read_replicas(self, version: Version) -> list[dict[str, Any]]:
         """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""

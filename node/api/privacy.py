@@ -107,7 +107,7 @@ class Privacy:
         else:
             outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, unit))
         kept = [f"The budget remains per {describe_unit(new_unit)}."] if new_unit != unit else []
-        return replace(outcome, notes=(*kept, *warnings))
+        return replace(outcome, notes=(*outcome.notes, *kept, *warnings))
 
     async def remove_budget(self, name: str) -> Outcome:
         """Remove a budget and all its restrictions. What was spent, and its unit, still count for a later budget."""

@@ -31,7 +31,7 @@ class Requests:
 
     async def get(self, request: str) -> Request:
         """Return a request and its state."""
-        (match,) = await self._session.client.query(topics.ACCESS, request=request)
+        (match,) = await self._session.lookup(topics.ACCESS, request=request)
         return match
 
     async def ask(self, data: str, *, purpose: str, operation: str, agreement: str = "", words: str = "") -> Outcome:

@@ -3,6 +3,7 @@
 import asyncio
 import warnings
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -12,12 +13,13 @@ from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.shapes import DataSet
 from node.app.folder.creation import member_passphrase
-from node.app.folder.settings import Settings, read_settings
+from node.app.folder.settings import Folder, Settings, read_settings
+from node.app.folder.withdrawals import PENDING, WithdrawalFiles, withdrawal_of
 from node.base.codec import encode
 from node.base.output_links import require_no_output_link
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
-from node.operator import OperatorClient, Outcome, topics
+from node.operator import DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
 
 if TYPE_CHECKING:
     # Imported lazily: most calls need no vault.
@@ -125,8 +127,34 @@ class Session:
         return await self.send(contract, method, encode(call))
 
     async def send(self, contract: str, method: str, payload: bytes) -> Outcome:
-        """Like `submit`, for an encoded call."""
-        return accepted(await warn_if_slow(self.client.submit(contract, method, payload), self.say))
+        """Like `submit`, for an encoded call. A withdrawal of consent succeeds without the ledger or the daemon."""
+        try:
+            outcome = await warn_if_slow(self.client.submit(contract, method, payload), self.say)
+        except DaemonUnreachable:
+            folder, withdrawal = Folder(self.folder), withdrawal_of(contract, method, payload)
+            if withdrawal is None or not (folder.genesis.exists() or folder.ledger.exists()):
+                raise
+            WithdrawalFiles(folder).add(withdrawal)
+            outcome = Outcome(b"", False, 0, False, PENDING, "", withdrawal.pending_notes)
+        return outcome if outcome.code == PENDING else accepted(outcome)
+
+    async def lookup(self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:
+        """Query the daemon or, if that is unreachable, the ledger's file, which must then have exactly one match."""
+        try:
+            return await self.client.query(topic, **arguments)
+        except DaemonUnreachable:
+            # Imported lazily: the package loads every ledger query.
+            from node.app.daemon.queries import read
+            from node.edge.storage import SqliteReader
+
+            with (
+                suppress(OSError, OperatorRefusal),
+                closing(SqliteReader(Folder(self.folder).ledger, frozen=True)) as state,
+            ):
+                matches: list[T] = read(topic.name, state, arguments)
+                if len(matches) == 1:
+                    return matches
+            raise
 
     async def require_members(self, orgs: Iterable[str]) -> list[str]:
         """Return the voting members. Raises `InvalidArgument` unless all of `orgs` are among them."""
@@ -137,7 +165,7 @@ class Session:
 
     async def data_set(self, name: str) -> DataSet:
         """Return a registered data set. Raises `InvalidArgument` if it isn't registered."""
-        for data_set in await self.client.query(topics.SHARING, data=self.full_name(name)):
+        for data_set in await self.lookup(topics.SHARING, data=self.full_name(name)):
             return data_set
         raise InvalidArgument(f"the ledger has no data set {self.full_name(name)}; to list them: lepton data list")
 
@@ -153,7 +181,7 @@ class Session:
         """Resolve an id prefix of the kind `what`. Raises `InvalidArgument` unless exactly one id matches."""
         if len(text) == 64:
             return parse_digest(text, what)
-        matches = await self.client.query(topics.IDS, kind=what, begin=text)
+        matches = await self.lookup(topics.IDS, kind=what, begin=text)
         if len(matches) != 1:
             plural = f"{what[:-1]}ies" if what.endswith("y") else f"{what}s"
             problem = f"no {what} begins" if not matches else f"{len(matches)} {plural} begin"

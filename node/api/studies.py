@@ -298,8 +298,9 @@ class Studies:
         if allow_without_me:
             details = await self.get(study)
             await self._require_consent_possible(details)
-            if details["state"] in OPEN:
-                await self.withdraw(details["id"], why)
+            if details["state"] in OPEN and not (outcome := await self.withdraw(details["id"], why)).final:
+                note = "--allow-without-me was not recorded; repeat the command when the ledger advances again."
+                return replace(outcome, notes=(*outcome.notes, note))
             return await self._allow_without(details)
         id_ = await self._session.find("study", study)
         return await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))

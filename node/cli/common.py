@@ -18,6 +18,7 @@ from rich.table import Table
 
 from node.api import LISTED_MAX, Member, NotAccepted, Outcome, Question
 from node.app.common.terminal import plain_console
+from node.app.folder.withdrawals import PENDING
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.ledger.contracts.contract import is_text
@@ -142,7 +143,9 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
         )
     for note in outcome.notes:
         print_note(note)
-    if not as_json:
+    if not as_json and outcome.code == PENDING:
+        print_text("Stopped at this member. Pending on the ledger; to follow it, run: lepton status")
+    elif not as_json:
         if done:
             print_text(done)
         # Scripts read the id from this line.

@@ -233,8 +233,8 @@ def remove(
 ) -> None:
     """Delete a data set version and its key from your vault.
 
-    Its record stays on the ledger. Replicas at other members remain until you release each one with `lepton data
-    release`.
+    This ends every job, query and task on it at this member; the prompt lists them. Its record stays on the ledger.
+    Replicas at other members remain until you release each one with `lepton data release`.
 
     Example: lepton data remove patients --version 1
     """

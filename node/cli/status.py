@@ -78,6 +78,12 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         )
         rows.append(("consensus", activity))
     rows.append(("pending", counted(status["pending"], "transaction")))
+    # A daemon of an older release reports neither.
+    rows += [
+        ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
+    ]
+    if paused := status.get("paused_because"):
+        rows.append(("data use paused", paused))
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
         doing = f"training round {status['training_round']}, {status['phase']}{loss}"

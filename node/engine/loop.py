@@ -9,6 +9,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import TypeVar
 
+import structlog
+
 from node.base.ports import Clock, NewBase, Store, TransactionRecord, Transport, VoteLog, Writes
 from node.base.types import (
     Digest,
@@ -112,6 +114,8 @@ class Engine:
         self._commands: deque[asyncio.Future[None]] = deque()
         self._admission: dict[Digest, list[asyncio.Future[SubmissionRefused | None]]] = {}
         self._finality: dict[Digest, list[asyncio.Future[TransactionRecord | SubmissionRefused]]] = {}
+        self._own: dict[Digest, str] = {}
+        """The calls of this member's pending transactions, for the log."""
         self._new_base: tuple[NewBase, asyncio.Future[bool]] | None = None
 
     def peer_sent(self, peer: OrgId, message: bytes) -> None:
@@ -150,6 +154,7 @@ class Engine:
         waiters: list[asyncio.Future[SubmissionRefused | None]] = [loop.create_future() for _ in transactions]
         for transaction, waiter in zip(transactions, waiters, strict=True):
             self._admission.setdefault(transaction.id, []).append(waiter)
+            self._own[transaction.id] = f"{transaction.body.contract}.{transaction.body.method}"
         self._put(Submitted(transactions))
         return await asyncio.gather(*waiters)
 
@@ -337,6 +342,9 @@ class Engine:
     def _refuse(self, refused: Refused, *, is_lost: bool) -> None:
         refusal = SubmissionRefused(refused.code, refused.reason)
         submitters = self._admission.pop(refused.transaction, [])
+        if (call := self._own.pop(refused.transaction, None)) is not None and not submitters:
+            event = "transaction expired" if refused.code == "expired" else "transaction dropped"
+            structlog.get_logger().warning(event, transaction=refused.transaction.hex(), call=call, code=refused.code)
         for waiter in submitters:
             _resolve(waiter, refusal)
         if is_lost and not submitters:
@@ -352,6 +360,7 @@ class Engine:
         """Resolve the futures that wait for the block's transactions, and call `on_commit`."""
         height = block.certified.block.header.height
         for index, receipt in enumerate(block.receipts):
+            self._own.pop(receipt.transaction, None)
             for waiter in self._finality.get(receipt.transaction, ()):
                 _resolve(waiter, TransactionRecord(height, index, receipt))
         # Let the notified tasks run first, and other tasks between two fetched blocks.

@@ -103,6 +103,10 @@ class CapabilityStatus(TypedDict):
     """The load of this machine and of each lease; None before the first measurement."""
     warnings: list[str]
     """Warnings about the member's keys."""
+    withdrawals: list[dict[str, Any]]
+    """The withdrawals of consent that the ledger doesn't have yet, each with `what` and `since_ms`."""
+    paused_because: str | None
+    """Why this member acts on no consent at all."""
 
 
 class Status(CapabilityStatus):

@@ -21,7 +21,8 @@ class Outcome:
     accepted: bool
     """Whether the contract accepted it."""
     code: str
-    """If it was refused, the code of the refusal, such as `purpose-outside`."""
+    """If it was refused, the code of the refusal, such as `purpose-outside`. `pending` is a withdrawal of consent
+    that is in force at this member, but not in a block yet."""
     reason: str
     """If it was refused, the explanation."""
     notes: tuple[str, ...] = ()

@@ -21,6 +21,9 @@ class Need:
 def warnings(status: Status, *, with_details: bool) -> list[Need]:
     """The daemon's warnings. The details of a training error may quote the member's data."""
     errors = [status["silent_because"], status["unfit_because"], *status["warnings"]]
+    errors += [f"Pending on the ledger, and in force here: {each['what']}." for each in status.get("withdrawals", ())]
+    if paused := status.get("paused_because"):
+        errors.append(f"All use of data is paused: {paused}.")
     items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
     if status["trouble"] and with_details:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))

@@ -17,6 +17,10 @@ import structlog
 from node.analytics.spec.recipe import STATISTICS
 from node.app.common.versions import installed_cel_version
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
+from node.app.daemon.consent.delivery import Withdrawals
+from node.app.daemon.consent.gate import ConsentGate
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
@@ -32,6 +36,7 @@ from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.tracking.tracker import Tracker
+from node.app.daemon.transactions import Transactions
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
@@ -39,8 +44,10 @@ from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.study_records import StudyRecords
 from node.app.folder.vaults import vault_of, write_private
+from node.app.folder.web_users import WebUsers
+from node.app.folder.withdrawals import WithdrawalFiles
 from node.app.jobs.partitions import proposed_participants
-from node.app.tasks.allowlist import learner_of
+from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule
 from node.base.crypto import verify
@@ -221,6 +228,9 @@ class MemberNode:
             cel_version=installed_cel_version(),
         )
         self._members, self._epoch = members, members.epoch
+        self._withdrawal_files = WithdrawalFiles(self._folder)
+        # Whatever uses this member's data checks its permissions in this state.
+        self._pending = PendingState(self.org, self.chain, self.store.state, self._withdrawal_files)
         self._assemble_network(clock, members)
         self._assemble_consensus(clock, replica, vote_log)
         self._assemble_sync(clock)
@@ -278,6 +288,7 @@ class MemberNode:
             last=last_nonce.value,
             keep=last_nonce.keep,
         )
+        self._transactions = Transactions(self.engine, self.submitter)
         self.duties = Duties(
             self.org,
             self.store.state,
@@ -313,7 +324,7 @@ class MemberNode:
             TransferDependencies(
                 org=self.org,
                 chain=self.chain,
-                state=self.store.state,
+                state=self._pending,
                 clock=clock,
                 fetcher=self.fetcher,
                 folder=self._folder.vault,
@@ -331,7 +342,10 @@ class MemberNode:
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
-        rows = ApprovedRows(self.org, self._folder, self.store.state, clock, self._vault)
+        rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault)
+        self._gate = ConsentGate(
+            self.org, self._pending, rows, Programs(self._folder), partial(is_stale, self.engine.replica)
+        )
         learner = learner_of(
             self._folder,
             self._settings,
@@ -347,7 +361,7 @@ class MemberNode:
         self._stack.push_async_callback(learner.close_all)
         records, memory_mb = StudyRecords(self._folder.approvals, sealer), self._settings.learning.memory_mb
         held_out = HeldOutScores(self.org, self.store.state, learner, rows, lambda: self.training.results)
-        study_data = StudyData(self.org, self.store.state, clock, rows, records, egress, memory_mb, held_out)
+        study_data = StudyData(self.org, self._pending, clock, rows, records, egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
         statistics = partial(Statistics, self.store.state, study_data)
         self.training = TrainingEngine(
@@ -371,6 +385,7 @@ class MemberNode:
             egress=egress,
             models_kept=self._settings.models.keep,
             algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
+            stop_of=self._gate.job_stop,
         )
         self._assemble_studies(entropy, rows, records, study_data)
         self.renewal = Renewal(
@@ -407,7 +422,15 @@ class MemberNode:
             self._clock,
             StudyApprovals(org, folder, state, chooser=chooser, rows=rows, records=records, data=data, entropy=entropy),
             data,
-            QueryAgent(org, state, self._clock, data, self.training.job_keys, self.submitter.tell),
+            QueryAgent(
+                org,
+                self._pending,
+                self._clock,
+                data,
+                self.training.job_keys,
+                self.submitter.tell,
+                self._gate.why_paused,
+            ),
             self.training.results,
             lambda contract, method, payload: self.backend.submit(contract, method, payload, SUBMIT_WAIT_S),
         )
@@ -417,7 +440,10 @@ class MemberNode:
     ) -> None:
         job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
         router = Router(read_proxy(self._folder.root, self._settings.network))
+        withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
+            withdrawals,
+            upkeep,
             self.renewal,
             self.duties,
             Reachability(self.store.state, clock, self.fetcher, self.transport.connected, partial(proves, router)),
@@ -431,7 +457,8 @@ class MemberNode:
             self.monitor,
         ]
         for capability in self.capabilities:
-            self.exchange.register(capability.served())
+            served = capability.served()
+            self.exchange.register(self._gate.guard(served) if capability in (self.transfers, self.tasks) else served)
         status = StatusReader(
             self.org,
             self._genesis.body.name,
@@ -450,7 +477,8 @@ class MemberNode:
             org=self.org,
             engine=self.engine,
             store=self.store,
-            submitter=self.submitter,
+            transactions=self._transactions,
+            withdrawals=withdrawals,
             approvals=approvals,
             studies=self.studies,
             job_files=job_files,
@@ -459,6 +487,32 @@ class MemberNode:
             renewal=self.renewal,
             devices=DeviceCheck(self._settings.learning.device, self._settings.learning.memory_mb),
         )
+
+    def _assemble_consent(self, clock: Clock, learner: ProcessLearner) -> tuple[Withdrawals, ConsentUpkeep]:
+        async def evict(id_: Digest) -> None:
+            await learner.close(id_)
+            await self.studies.data.evict(id_)
+
+        def has_quorum() -> bool:
+            members = members_at_head(self.store.state)
+            return len(members.keys.keys() & {self.org, *self.transport.connected()}) >= members.quorum
+
+        withdrawals = Withdrawals(
+            self._withdrawal_files,
+            self._pending,
+            self._transactions,
+            clock,
+            has_quorum=has_quorum,
+            sync_ledger=self.store.sync,
+            on_change=self.training.recheck,
+        )
+        users = WebUsers(self._folder)
+        upkeep = ConsentUpkeep(
+            self._gate, self.engine.replica, users, self.submitter.tell, self.training.recheck, evict
+        )
+        # Before the dashboard accepts its first request.
+        upkeep.void_links()
+        return withdrawals, upkeep
 
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
         job = training_job(view(self.store.state, TRAINING.name), id_)
@@ -476,7 +530,7 @@ class MemberNode:
 
         async def submit(contract: str, method: str, payload: bytes) -> str:
             try:
-                outcome = await self.backend.submit(contract, method, payload, SUBMIT_WAIT_S)
+                outcome = await self._transactions.submit(contract, method, payload, SUBMIT_WAIT_S)
             except OperatorRefusal as refused:
                 return str(refused)
             return outcome.reason
@@ -484,14 +538,15 @@ class MemberNode:
         self.tasks = TaskEngine(
             TaskDependencies(
                 org=self.org,
-                state=self.store.state,
+                state=self._pending,
                 clock=clock,
                 fetcher=self.fetcher,
                 work=work,
                 folder=self._folder.tasks,
                 submit=submit,
                 why_not_allowed=program_rule(self._folder, self.store.state),
-                data=OwnDataSets(rows, self.store.state),
+                data=OwnDataSets(rows, self._pending),
+                why_stopped=self._gate.why_not_task,
                 leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),
             )

@@ -6,8 +6,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
-import structlog
-
+from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
@@ -17,10 +16,11 @@ from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
-from node.app.daemon.transaction_log import subject
+from node.app.daemon.transactions import Transactions
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import withdrawal_of
 from node.app.jobs.options import options_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
@@ -28,7 +28,6 @@ from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.replica import EndSilence, HaltAt
-from node.engine.submitter import Submitter
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
 from node.learning.spec.job import JobSpec
@@ -44,12 +43,9 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.contracts.training import job as read_job
-from node.ledger.messages import refusal_message
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
 from node.programs.sandbox import sandbox_failure
-
-log = structlog.get_logger()
 
 APPROVAL_WAIT_S = 60.0
 FOLLOW_QUEUE_MAX = 4_096
@@ -66,7 +62,8 @@ class Backend:
         org: OrgId,
         engine: Engine,
         store: Store,
-        submitter: Submitter,
+        transactions: Transactions,
+        withdrawals: Withdrawals,
         approvals: Approvals,
         studies: StudyCalls,
         job_files: JobFiles,
@@ -80,7 +77,8 @@ class Backend:
         self._status = status
         self._engine = engine
         self._store = store
-        self._submitter = submitter
+        self._transactions = transactions
+        self._withdrawals = withdrawals
         self._approvals = approvals
         self.studies = studies
         self._queries = {**QUERIES, **studies.topics()}
@@ -180,32 +178,18 @@ class Backend:
         return read(topic, self._store.state, arguments, self._queries)
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
-        """Sign and send a transaction; with `wait_s`, wait for its block. Raises `OperatorRefusal`."""
-        try:
-            id_ = await self._submitter.submit(contract, method, payload)
-        except SubmissionRefused as refused:
-            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
-        call_log = log.bind(transaction=id_.hex(), call=f"{contract}.{method}", **subject(contract, method, payload))
-        call_log.info("transaction submitted")
-        if wait_s is not None:
-            try:
-                async with asyncio.timeout(wait_s):
-                    record = await self._engine.final(id_)
-            except TimeoutError:
-                pass
-            except SubmissionRefused as refused:
-                raise OperatorRefusal(f"{refused} ({refused.code})") from refused
-            else:
-                receipt = record.receipt
-                call_log.info("transaction final", height=record.height, accepted=receipt.accepted, code=receipt.code)
-                reason = refusal_message(contract, receipt.code, receipt.reason)
-                return Outcome(id_, True, record.height, receipt.accepted, receipt.code, reason)
-        return Outcome(id_, False, 0, False, "", "")
+        """Sign and send a transaction; with `wait_s`, wait for its block. Raises `OperatorRefusal`.
+
+        A call that takes consent back is in force at this member at once, and is submitted until the ledger has it.
+        """
+        if (withdrawal := withdrawal_of(contract, method, payload)) is not None:
+            return await self._withdrawals.submit(withdrawal, wait_s)
+        return await self._transactions.submit(contract, method, payload, wait_s)
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         """Sign and send transactions without waiting for a block. Raises `OperatorRefusal` if none can be signed."""
         try:
-            results = await self._submitter.submit_many(calls)
+            results = await self._transactions.submitter.submit_many(calls)
         except SubmissionRefused as refused:
             raise OperatorRefusal(f"{refused} ({refused.code})") from refused
         return [

@@ -32,7 +32,7 @@ from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
-from node.ledger.contracts import privacy, training
+from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approval, JobView, why_not_used
 from node.ledger.system import later_ms
@@ -66,6 +66,8 @@ class SelectedDataSet:
 class _DecryptedFile:
     descriptor: int
     link: Path
+    record: Path
+    """The vault's record of its version."""
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -87,6 +89,10 @@ class ApprovedRows:
         self._open: dict[Digest, _DecryptedFile] = {}
         self._checked: dict[Digest, tuple[int, int, int]] = {}
         """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
+        self._records: dict[tuple[str, Digest], Path] = {}
+        """The vault's records of versions that were found, by data set and fingerprint."""
+        self._selected: dict[Digest, SelectedDataSet | FileCommitment] = {}
+        """For each job or study, the record of the approval on the ledger."""
         self._lock = threading.Lock()
 
     def why_not(self, job: JobView) -> str | None:
@@ -100,6 +106,33 @@ class ApprovedRows:
         refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
         refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
         return why_inconsistent(job) if refusal is None else refusal.reason
+
+    def is_stored(self, data: str, root: Digest) -> bool:
+        """Whether the vault still has this version of `owner/name`."""
+        if (record := self._records.get((data, root))) is not None and record.exists():
+            return True
+        records, name = self._vault().records_of(data)
+        if (version := records.find(name, root)) is not None:
+            self._records[data, root] = records.record_path(version)
+        return version is not None
+
+    def is_deleted(self, id_: Digest) -> bool:
+        """Whether this member approved a job or study with a version of a data set that is no longer in the vault."""
+        if id_ not in self._selected:
+            study = studies.study(view(self._state, studies.CONTRACT), id_)
+            own = self._own_approval(id_) if study is None else study.approval_of(self._org)
+            # Without a readable record no data is loaded, and the attempt reports why.
+            with suppress(LearnerError, OSError):
+                if own is not None and (selection := read_selection(self._folder.approvals, id_, own.data)):
+                    self._selected[id_] = selection
+        match self._selected.get(id_):
+            case SelectedDataSet(data, _, root) if root is not None:
+                return not self.is_stored(data, root)
+        return False
+
+    def deleted(self) -> list[Digest]:
+        """The jobs, studies and task items whose decrypted data is still open, although its version was deleted."""
+        return [id_ for id_, opened in tuple(self._open.items()) if not opened.record.exists()]
 
     async def path(self, job: Digest) -> Path:
         own = self._own_approval(job)
@@ -205,6 +238,8 @@ class ApprovedRows:
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
         with self._lock:
             opened = self._open.get(job)
+            if opened is not None and not opened.record.exists():
+                raise LearnerError(f"the version of {chosen.data} that was approved has been deleted from the vault")
             if opened is None:
                 opened = self._open[job] = _decrypt(self._vault, chosen)
             return opened.link
@@ -264,7 +299,7 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
             raise
     except VaultError as error:
         raise LearnerError(str(error)) from error
-    return _DecryptedFile(descriptor, link)
+    return _DecryptedFile(descriptor, link, records.record_path(version))
 
 
 def split_key(path: Path, entropy: Entropy) -> bytes:

@@ -25,6 +25,7 @@
     DIR/operator.sock    the operator's socket         DIR/daemon.lock     held by the running daemon
     DIR/web.json         address and secret of the running daemon's dashboard
     DIR/web-users/       the dashboard's named users, and the hashes of their links
+    DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
 """
 
 import ipaddress
@@ -391,6 +392,7 @@ class Folder:
     lock = _FolderPath("daemon.lock")
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")
+    withdrawals = _FolderPath("withdrawals")
 
 
 def read_settings(root: Path) -> Settings:

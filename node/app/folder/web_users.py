@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from node.app.folder.settings import Folder, SettingsError
 from node.edge.storage import PRIVATE_MODE, write_atomically
-from node.edge.storage.files import make_private_folder
+from node.edge.storage.files import make_private_folder, sync_folder
 
 OWNER = "owner"
 """The user name that is logged for links without a name."""
@@ -63,6 +63,14 @@ class WebUsers:
         if name not in self._names():
             raise SettingsError(f"the dashboard has no user {name!r}; to list them: lepton web --list")
         (self._directory / f"{name}.json").unlink()
+        sync_folder(self._directory)
+
+    def revoke_all(self) -> list[str]:
+        """End all links and sessions. Returns the users' names. Raises `OSError`."""
+        names = self._names()
+        for name in names:
+            self.revoke(name)
+        return names
 
     def all(self) -> list[WebUser]:
         """The users by name, including expired ones."""

@@ -17,6 +17,7 @@ from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.edge.storage.files import sync_folder
 from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.job import JobSpec
@@ -70,6 +71,8 @@ class Programs:
             digest = _lf_digest(self._path(digest))
         for path in [*map(self._path, _versions(digest)), *self._with_other_line_endings(digest)]:
             path.unlink(missing_ok=True)
+        if self._folder.exists():
+            sync_folder(self._folder)
 
     def is_allowed(self, program: Program) -> bool:
         """Whether the program is built in or was allowed by the operator."""

@@ -41,6 +41,15 @@ class OwnDataSets:
         return privacy.budget(self._state, data) is not None
 
 
+def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:
+    """The fingerprints of the versions of a data set that a task may read: an item takes the newest when it starts."""
+    if all(source.data != data for source in task.terms.sources):
+        return []
+    versions = list(sharing.versions(view(state, sharing.NAME), data))
+    older = sum(version.registered_ms <= task.proposed_ms for version in versions)
+    return [version.commitment for version in versions[max(0, older - 1) :]]
+
+
 def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task], str | None]:
     """Return a function that gives the reason to decline a task's program, or None to run it."""
     programs = Programs(folder)

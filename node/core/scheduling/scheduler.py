@@ -55,6 +55,13 @@ class JobAbandoned:
 
 
 @dataclass(frozen=True, slots=True)
+class JobResumed:
+    """This member may take part in an abandoned job again."""
+
+    job: Digest
+
+
+@dataclass(frozen=True, slots=True)
 class Loading:
     """This member began or finished loading a job's data. It does not rejoin the job meanwhile."""
 
@@ -70,7 +77,7 @@ class ModelHeld:
     model: Digest
 
 
-Input = JobsSeen | JobFailed | JobSucceeded | JobAbandoned | Loading | ModelHeld | Tick
+Input = JobsSeen | JobFailed | JobSucceeded | JobAbandoned | JobResumed | Loading | ModelHeld | Tick
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +160,8 @@ class Scheduler:
                 self._failed_ms.pop(job, None)
             case JobAbandoned(job):
                 self._abandoned.add(job)
+            case JobResumed(job):
+                self._abandoned.discard(job)
             case Loading(job, is_running):
                 self._loading = self._loading | {job} if is_running else self._loading - {job}
             case ModelHeld(job, model):

@@ -129,6 +129,10 @@ class Worker:
         """Return the effects to perform."""
         book = view(ledger, tasks.NAME)
         effects = self._reconcile(book, pools, why_not)
+        for range_id, work in self._ranges.items():
+            # The digest of a result on this member's data is derived from its rows.
+            if work.result and not work.is_over and work.task.terms.sources and why_not(range_id.task, work.task):
+                work.result, work.is_suspended = None, True
         waiting = self._waiting(book, pools, time_ms)
         suspended = {range_id.task: work.task for range_id, work in self._ranges.items() if work.is_suspended}
         declines = self._decline(ledger, suspended | waiting, why_not, time_ms)

@@ -178,6 +178,10 @@ class Records:
             for path in folder.glob("*.origin"):
                 path.unlink()
 
+    def record_path(self, version: Version) -> Path:
+        """The file that exists for as long as the version does."""
+        return self._folder / version.name / f"{version.number:06}.json"
+
     def origin_path(self, version: Version) -> Path:
         """The file that says how a version was made. It is not part of the record, which replicas include."""
         return self._folder / version.name / f"{version.id.hex()}.origin"

@@ -63,6 +63,8 @@ class TaskDependencies:
     data: DataSets
     leaving: ReleasePolicy
     log: Callable[[str], None]
+    why_stopped: Callable[[Task], str | None] = lambda _task: None
+    """Returns why this member's consent no longer holds, for causes that are not on the ledger."""
 
 
 class TaskEngine(Capability):
@@ -74,7 +76,7 @@ class TaskEngine(Capability):
         self._state = parts.state
         self._task_store = TaskStore(parts.folder)
         self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task)
-        self._permissions = Permissions(parts.org, parts.state, self._now_ms, parts.why_not_allowed)
+        self._permissions = Permissions(parts.org, parts.state, self._now_ms, parts.why_not_allowed, parts.why_stopped)
         self._runner = RangeRunner(
             parts.org,
             parts.work,
@@ -325,6 +327,8 @@ class TaskEngine(Capability):
                 self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
+        if (why := self._parts.why_stopped(task)) is not None:
+            return why
         if (unfit := self._capacity.why_not(task.terms.needs, is_own=task.owner == self._org)) is not None:
             self._unfit[id_.hex()] = unfit
             return unfit

@@ -27,6 +27,7 @@ from node.core.scheduling import (
     FetchModel,
     JobAbandoned,
     JobFailed,
+    JobResumed,
     JobsSeen,
     Loading,
     ModelHeld,
@@ -39,6 +40,7 @@ from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served
 from node.engine.training.algorithms import ALGORITHMS, Registry
 from node.engine.training.all_reduce import AllReduce
+from node.engine.training.consent import StopOf, guard
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.failures import Failures
@@ -107,6 +109,7 @@ class TrainingEngine(Capability):
         egress: EgressPolicy = NO_LIMITS,
         models_kept: int = MODELS_KEPT,
         algorithms: Registry = ALGORITHMS,
+        stop_of: StopOf = lambda _job: None,
     ) -> None:
         """Set up the engine.
 
@@ -115,6 +118,7 @@ class TrainingEngine(Capability):
         - `models` and `inputs` are the folders for model files and encrypted updates.
         - `log` receives one-line messages for the operator.
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
+        - `stop_of` returns why this member's consent to a job no longer holds.
         """
         self._org = org
         self._state = state
@@ -131,6 +135,7 @@ class TrainingEngine(Capability):
         self._tasks = JobTasks(self._abandon)
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
+        self._stop_of = stop_of
         services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms)
         self._algorithm = services.algorithm
         self._models = Models(services, self._stay_out)
@@ -178,7 +183,14 @@ class TrainingEngine(Capability):
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, shares, sums and models."""
-        return self._egress.guard((*self._server.served(), *self._secure.served()), self._state)
+        served = guard((*self._server.served(), *self._secure.served()), self._org, self._state, self._stop_of)
+        return self._egress.guard(served, self._state)
+
+    def recheck(self) -> None:
+        """Ask again whether the jobs may go on. Consent can end without a block."""
+        if self._scheduler.running or self._jobs.stops:
+            self._has_new_block = True
+            self._ready.set()
 
     def status(self) -> Mapping[str, Any]:
         """This member's training status.
@@ -250,11 +262,14 @@ class TrainingEngine(Capability):
             self._has_new_block = False
             if self._jobs.is_stale:
                 self._read_jobs()
+                self._follow_consent()
                 self._schedule.append(JobsSeen(tuple(self._jobs.views.values()), self._failing_everywhere()))
                 self._log_if_absent_loading()
             else:
                 # Any block may end a permission, through another contract or just through its timestamp.
                 self._stop_if_unpermitted()
+        # Before any round takes a step, so that nothing is sent after a withdrawal.
+        self._follow_consent()
         now = self._clock.now()
         if self._scheduler.wake_at is not None and self._scheduler.wake_at <= now.mono_ms:
             self._schedule.append(Tick())
@@ -263,13 +278,29 @@ class TrainingEngine(Capability):
             for effect in self._scheduler.step(input_, now=now):
                 with self._tasks.isolate_errors(effect.job):
                     self._perform_schedule(effect)
-            if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned):
+            if isinstance(input_, JobsSeen | ModelHeld | JobAbandoned | JobResumed):
                 self._rounds.follow_ledger(self._jobs.views, self._scheduler.running)
                 self._stop_if_unpermitted()
                 for report in self._jobs.self_reports():
                     method = "late" if isinstance(report, Late) else "leave"
                     self._tasks.spawn(report.job, self._submit_call, method, encode(report))
         self._rounds.process(now.mono_ms)
+
+    def _follow_consent(self) -> None:
+        """Abandon the jobs to which this member no longer consents, and resume those to which it does again."""
+        jobs = self._jobs
+        for id_, job_view in jobs.views.items():
+            if id_ not in jobs.stops and (id_ in jobs.abandoned or not job_view.active):
+                continue
+            with self._tasks.isolate_errors(id_):
+                if (stop := self._stop_of(job_view)) == jobs.stops.get(id_):
+                    continue
+                jobs.resume(id_)
+                if stop is not None and job_view.active:
+                    jobs.stops[id_] = stop
+                    self._stay_out(job_view, stop.reason, PERMISSION_RULE)
+                else:
+                    self._notify_scheduler(JobResumed(id_))
 
     def _failing_everywhere(self) -> frozenset[Digest]:
         return frozenset(id_ for id_, job_view in self._jobs.views.items() if self.failures.is_everywhere(job_view))

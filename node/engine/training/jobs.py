@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from node.base.ports import StateReader, Writes
 from node.base.types import Digest, OrgId
 from node.core.averaging.round_plan import FAILED_RULE
+from node.engine.training.consent import Stop
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import touches, view
@@ -34,6 +35,8 @@ class OwnJobs:
         """Why each job was abandoned: an unexpected error, a rejected model, or the egress policy."""
         self.rules: dict[Digest, str] = {}
         """What this member publishes when it leaves an abandoned exact job, if not `FAILED_RULE`."""
+        self.stops: dict[Digest, Stop] = {}
+        """The abandoned jobs that resume if this member consents again."""
         self.is_stale = True
         """Whether a block may have changed a job or the members since the last `read`."""
         self._unread: set[Digest] | None = None
@@ -61,9 +64,14 @@ class OwnJobs:
 
     def forget(self, job_id: Digest) -> None:
         """Drop a job that has ended."""
-        for by_job in (self.views, self.abandoned, self.rules, self._self_reports):
+        for by_job in (self.views, self.abandoned, self.rules, self.stops, self._self_reports):
             by_job.pop(job_id, None)
         self.is_stale = True
+
+    def resume(self, job_id: Digest) -> None:
+        """Take part in a stopped job again."""
+        for by_job in (self.abandoned, self.rules, self.stops, self._self_reports):
+            by_job.pop(job_id, None)
 
     def failing(self, errors: dict[Digest, str]) -> dict[str, str]:
         """Why this member cannot work on each active job that it has abandoned, or that has one of these errors."""
@@ -79,6 +87,8 @@ class OwnJobs:
         """
         for job_view in self.views.values():
             if not job_view.active or job_view.id not in self.abandoned:
+                continue
+            if (stop := self.stops.get(job_view.id)) is not None and not stop.is_reported:
                 continue
             record = job_view.current
             report: Late | Leave

@@ -84,6 +84,9 @@ class Sealing:
         sealed = store.sealed(view(self._state, access.NAME), basis_id, number)
         if sealed is None:
             return None
+        if not await self._is_stored(basis_id, number):
+            # With the key, its recipient could still read a replica of the deleted version.
+            return None
         raw = await asyncio.to_thread(self._envelopes.get, basis_id, number)
         if raw is not None and is_envelope(raw, sealed.envelope):
             return raw
@@ -91,6 +94,11 @@ class Sealing:
             self._pending_until[basis_id, number] = self._clock.now().mono_ms + VALID_MS
             await self._seal(basis_id, number)
         return None
+
+    async def _is_stored(self, basis_id: Digest, number: int) -> bool:
+        basis = access.basis(self._state, basis_id)
+        registered = basis and sharing.version(view(self._state, sharing.NAME), basis.data, number)
+        return bool(basis and registered and await asyncio.to_thread(self._library.own, basis.data, registered))
 
     def _is_withheld(self, basis_id: Digest) -> bool:
         basis = access.basis(self._state, basis_id)

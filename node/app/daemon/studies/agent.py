@@ -51,6 +51,7 @@ class QueryAgent(Capability):
         data: StudyData,
         keys: JobKeyStore,
         submit: Callable[[str, str, bytes], Awaitable[None]],
+        why_paused: Callable[[], str | None],
     ) -> None:
         """`submit` may be repeated until the ledger records the call."""
         self._org = org
@@ -59,6 +60,7 @@ class QueryAgent(Capability):
         self._data = data
         self._keys = keys
         self._submit = submit
+        self._why_paused = why_paused
         self._wake = asyncio.Event()
         self._loading: dict[Digest, asyncio.Task[None]] = {}
 
@@ -72,9 +74,10 @@ class QueryAgent(Capability):
         async with asyncio.TaskGroup() as group:
             while True:
                 self._wake.clear()
+                is_paused = self._why_paused() is not None
                 queries = training.open_queries(view(self._state, training.CONTRACT))
                 queries = [query for query in queries if self._org in (query.analyst, *query.terms.participants)]
-                for query in queries:
+                for query in () if is_paused else queries:
                     with contain_errors(partial(_log_bug, query)) as attempt:
                         await self._answer(study_of(self._state, query), query, group)
                     if attempt.has_failed and is_awaited(query, self._org):

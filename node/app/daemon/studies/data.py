@@ -176,11 +176,18 @@ class StudyData:
         """Stop the workers that are idle, or whose rows may no longer be used."""
         by_use = sorted(self.workers, key=lambda id_: self.workers[id_].used_ms, reverse=True)
         for rank, id_ in enumerate(by_use):
+            if id_ not in self.workers:
+                continue
             worker, study = self.workers[id_], studies.study(view(self._state, studies.CONTRACT), id_)
             is_open = study is not None and study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
             is_idle = rank >= IDLE_WORKERS_MAX or self._clock.now().mono_ms >= worker.used_ms + IDLE_MS
             if not worker.users and (study is None or not is_open or is_idle or self.why_not(study)):
                 await self._stop(id_)
+
+    async def evict(self, study: Digest) -> None:
+        """Stop a study's worker, even during a request."""
+        if study in self.workers:
+            await self._stop(study)
 
     async def close(self) -> None:
         """Stop all workers."""

@@ -1,0 +1,148 @@
+"""Stores the operator's withdrawals, and submits each until the ledger has answered it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import structlog
+
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.transactions import Transactions
+from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
+from node.base.ports import Clock
+from node.base.types import Digest
+from node.engine.capability import Capability
+from node.engine.loop import SubmissionRefused
+from node.engine.submitter import VALID_MS
+from node.operator import OperatorRefusal, Outcome
+
+POLL_S: Final = 1.0
+RETRY_S: Final = 5.0
+QUORUM_WAIT_S: Final = 5.0
+"""How long a command waits for a block although too few members are connected to make one."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True)
+class _Delivery:
+    transaction: bytes = b""
+    """The latest attempt."""
+    outcome: Outcome | None = None
+    done: asyncio.Event = field(default_factory=asyncio.Event)
+    is_running: bool = False
+
+
+class Withdrawals(Capability):
+    """Reconciles `DIR/withdrawals/` with the ledger."""
+
+    def __init__(
+        self,
+        files: WithdrawalFiles,
+        pending: PendingState,
+        transactions: Transactions,
+        clock: Clock,
+        *,
+        has_quorum: Callable[[], bool],
+        sync_ledger: Callable[[], Awaitable[None]],
+        on_change: Callable[[], None],
+    ) -> None:
+        self._files = files
+        self._pending = pending
+        self._transactions = transactions
+        self._clock = clock
+        self._has_quorum = has_quorum
+        self._sync_ledger = sync_ledger
+        self._on_change = on_change
+        self._deliveries: dict[Withdrawal, _Delivery] = {}
+        self._wake = asyncio.Event()
+
+    def status(self) -> Mapping[str, Any]:
+        self._pending.refresh()
+        stored = self._pending.stored
+        return {"withdrawals": [{"what": each.withdrawal.title, "since_ms": each.time_ms} for each in stored]}
+
+    async def submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
+        """Put a withdrawal into force here, and wait for the ledger if it can answer. Raises `OperatorRefusal`."""
+        if not self._pending.is_valid(withdrawal) and self._has_quorum():
+            # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
+            call = withdrawal.contract, withdrawal.method, withdrawal.payload
+            if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
+                return outcome
+            wait_s = None
+        try:
+            # Not in a thread: nothing may be sent between the operator's call and this write.
+            self._files.add(withdrawal)
+        except OSError as error:
+            raise OperatorRefusal(f"cannot store the {withdrawal.title}: {error}; stop the daemon instead") from error
+        self._pending.refresh()
+        self._on_change()
+        delivery = self._deliveries.setdefault(withdrawal, _Delivery())
+        self._wake.set()
+        left_s = wait_s or 0.0
+        while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self._has_quorum():
+            left_s -= QUORUM_WAIT_S
+        return delivery.outcome or Outcome(delivery.transaction, False, 0, False, PENDING, "", withdrawal.pending_notes)
+
+    async def run(self) -> None:
+        self._deliveries.clear()
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._wake.clear()
+                self._pending.refresh()
+                for stored in self._pending.stored:
+                    delivery = self._deliveries.setdefault(stored.withdrawal, _Delivery())
+                    if not delivery.is_running:
+                        delivery.is_running = True
+                        group.create_task(self._deliver(stored.withdrawal, delivery))
+                await _wait_for(self._wake, POLL_S)
+
+    async def _deliver(self, withdrawal: Withdrawal, delivery: _Delivery) -> None:
+        outcome = await self._include(withdrawal, delivery)
+        tried: set[Withdrawal] = set()
+        while call := next(filter(self._pending.is_valid, set(self._pending.follow_ups(withdrawal)) - tried), None):
+            later = await self._include(call, delivery)
+            tried.add(call)
+            outcome = outcome if outcome.accepted else later
+        if not outcome.accepted:
+            log.warning("withdrawal has nothing to take back", what=withdrawal.title, reason=outcome.reason)
+        # Otherwise a power loss could undo the block after the file is gone.
+        await self._sync_ledger()
+        self._files.remove(withdrawal)
+        self._pending.refresh()
+        del self._deliveries[withdrawal]
+        delivery.outcome = outcome
+        delivery.done.set()
+        self._on_change()
+
+    async def _include(self, withdrawal: Withdrawal, delivery: _Delivery) -> Outcome:
+        """Submit the call again whenever it expires or is dropped, until it is in a block."""
+        call, last_error = (withdrawal.contract, withdrawal.method, withdrawal.payload), ""
+        while True:
+            try:
+                expires_ms = self._clock.now().wall_ms + VALID_MS
+                id_ = delivery.transaction = Digest((await self._transactions.submit(*call, None)).transaction)
+                is_waiting = True
+                while is_waiting:
+                    is_waiting = self._transactions.engine.replica.is_waiting(id_)
+                    is_waiting &= self._clock.now().wall_ms <= expires_ms
+                    if (outcome := await self._transactions.wait(id_, *call, POLL_S)).final:
+                        return outcome
+            except OperatorRefusal as error:
+                code = error.__cause__.code if isinstance(error.__cause__, SubmissionRefused) else ""
+                has_left = withdrawal.contract == "membership" and code == "not-a-member"
+                if has_left or code in ("needs-upgrade", "unknown-method", "too-large"):
+                    return Outcome(b"", True, self._transactions.engine.replica.height, False, code, str(error))
+                if str(error) != last_error:
+                    last_error = str(error)
+                    log.warning("cannot submit a withdrawal yet", what=withdrawal.title, reason=last_error)
+                await asyncio.sleep(RETRY_S)
+
+
+async def _wait_for(event: asyncio.Event, timeout_s: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    return event.is_set()

@@ -1,0 +1,105 @@
+"""Decides whether this member's consent to a job, query, task or transfer still holds."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.validation import Validate
+from node.app.daemon.consent.pending import PendingState
+from node.app.folder.approved_data import ApprovedRows
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.policy import versions_read
+from node.base.types import Digest, OrgId, data_owner
+from node.engine.exchange import Served
+from node.engine.training.consent import Stop
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.tasks import Task
+from node.ledger.contracts.training import JobView
+
+PAUSED: Final = "This member has paused all use of its data; try again later."
+"""What peers are told."""
+RESTORED: Final = (
+    "this member was restored from a backup or lost its vote log, so it may not know of withdrawals; it resumes "
+    "after a newly certified block"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ConsentGate:
+    """Its answers reflect the member's folder at the time of each call."""
+
+    org: OrgId
+    pending: PendingState
+    rows: ApprovedRows
+    programs: Programs
+    is_stale: Callable[[], bool]
+    """Whether the ledger may lack withdrawals that this member made before it was restored."""
+
+    def why_paused(self) -> str | None:
+        """Why this member acts on no consent at all, for its operator."""
+        self.pending.refresh()
+        for path in self.pending.damaged:
+            return f"the withdrawal in {path} is damaged; repeat the command that made it, then delete the file"
+        if any(stored.withdrawal.contract == "membership" for stored in self.pending.stored):
+            return "this member is leaving the network"
+        return RESTORED if self.is_stale() else None
+
+    def guard(self, served: Iterable[Served[Any]]) -> list[Served[Any]]:
+        """Make the handlers obey a pause and, if they read the pending state, the newest withdrawals."""
+
+        def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
+            return PAUSED if self.why_paused() else handler.why_not(peer, request)
+
+        return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
+
+    def job_stop(self, job: JobView) -> Stop | None:
+        """Why this member sends nothing for a job or query; None if it may."""
+        if (why := self.why_paused()) is not None:
+            return Stop(why, is_reported=False)
+        if self._is_withdrawn(job):
+            return Stop("this member has withdrawn its consent", is_reported=False)
+        if not job.active or job.is_left_out(self.org):
+            return None
+        if any(map(self.rows.is_deleted, self._approvals_read_by(job))):
+            return Stop("the data that this member approved for it has been deleted", is_reported=True)
+        program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
+        if program is not None and not self.programs.is_allowed(program):
+            why = (
+                f"Program {program.digest} is not allowed on this member. Review it with lepton program show, then "
+                "run lepton program allow, or leave the job with lepton job leave."
+            )
+            return Stop(why, is_reported=True)
+        return None
+
+    def why_not_task(self, task: Task) -> str | None:
+        """Why this member runs and releases nothing for a task, whatever the grants. The reason may be published."""
+        if self.why_paused() and (task.terms.sources or task.owner != self.org):
+            return PAUSED
+        for data in (source.data for source in task.terms.sources if data_owner(source.data) == self.org):
+            if not all(self.rows.is_stored(data, root) for root in versions_read(self.pending, task, data)):
+                return f"{data}: A version that the task may read is not in its owner's vault."
+        return None
+
+    def _is_withdrawn(self, job: JobView) -> bool:
+        if job.study is not None and not job.active:
+            study = studies.study(view(self.pending, studies.CONTRACT), job.study)
+            return study is not None and study.ended_by == self.org and self.org in study.terms.owners
+        if not self.pending.stored:
+            return False
+        later = training.job(view(self.pending, training.CONTRACT), job.id)
+        return later is not None and ((job.active and not later.active) or later.is_left_out(self.org))
+
+    def _approvals_read_by(self, job: JobView) -> list[Digest]:
+        """The jobs and studies whose approved data this job or query reads."""
+        if job.study is None:
+            return [job.id]
+        try:
+            query = decode_recipe(job.terms.recipe) if job.name == "validate" else None
+        except AnalyticsError:
+            query = None
+        return [Digest(bytes.fromhex(query.job))] if isinstance(query, Validate) else [job.study]

@@ -1,0 +1,76 @@
+"""Follows what changes consent without a block: deleted data, forbidden programs and a restore from a backup."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import structlog
+
+from node.app.daemon.consent.gate import ConsentGate
+from node.app.folder.web_users import WebUsers
+from node.base.codec import encode
+from node.base.types import Digest
+from node.engine.capability import Capability
+from node.engine.duties import Tell
+from node.engine.replica import Replica
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import membership
+
+POLL_S: Final = 1.0
+
+log = structlog.get_logger()
+
+
+def is_stale(replica: Replica) -> bool:
+    """Whether a member that lost its vote log has yet to see a block that was certified after it came back.
+
+    It learns the height `silence.until` from a quorum, with a new nonce. The block before it was not final then.
+    """
+    silence = replica.silence
+    if silence is None or replica.silent_until is not None:
+        return True
+    return silence.recovered_at is not None and replica.height <= silence.recovered_at
+
+
+@dataclass(frozen=True, eq=False)
+class ConsentUpkeep(Capability):
+    """Polls, because other processes delete data and forbid programs."""
+
+    gate: ConsentGate
+    replica: Replica
+    users: WebUsers
+    tell: Tell
+    recheck: Callable[[], None]
+    """Makes the engines ask the gate again."""
+    evict: Callable[[Digest], Awaitable[None]]
+    """Stops the workers of a job or study."""
+
+    def status(self) -> Mapping[str, Any]:
+        return {"paused_because": self.gate.why_paused()}
+
+    def void_links(self) -> None:
+        """End all dashboard links if the vote log is lost: a backup has those that were revoked since."""
+        if self.replica.silence is None and (names := self.users.revoke_all()):
+            log.warning("dashboard links voided after a restore; create new ones with lepton web --user", users=names)
+
+    async def run(self) -> None:
+        had_log = self.replica.silence is not None
+        while True:
+            if had_log:
+                self.void_links()
+            had_log = self.replica.silence is not None
+            self.recheck()
+            for id_ in self.gate.rows.deleted():
+                await self.evict(id_)
+                await self.gate.rows.release(id_)
+            await self._request_block()
+            await asyncio.sleep(POLL_S)
+
+    async def _request_block(self) -> None:
+        """An idle network makes a block only every ten minutes. A member's `ready` is refused, and changes nothing."""
+        replica, members = self.replica, members_at_head(self.gate.pending.committed)
+        is_needless = replica.silent_until is None or replica.is_behind(0)
+        if not is_needless and self.gate.org in members.keys and len(members.keys) > members.quorum:
+            ready = membership.Ready(replica.height, replica.state_root)
+            await self.tell(membership.NAME, "ready", encode(ready), about=replica.height)

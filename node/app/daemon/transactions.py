@@ -1,0 +1,54 @@
+"""Sends a call as a transaction, and reports its outcome to the operator and the log."""
+
+import asyncio
+from dataclasses import dataclass
+
+import structlog
+
+from node.app.daemon.transaction_log import subject
+from node.base.types import Digest
+from node.engine.loop import Engine, SubmissionRefused
+from node.engine.submitter import Submitter
+from node.ledger.messages import refusal_message
+from node.operator import OperatorRefusal, Outcome
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Transactions:
+    """Each call is submitted once. Methods raise `OperatorRefusal`, whose cause is a `SubmissionRefused`."""
+
+    engine: Engine
+    submitter: Submitter
+
+    async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
+        """Sign and send a transaction; with `wait_s`, wait for its block."""
+        try:
+            id_ = await self.submitter.submit(contract, method, payload)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        log.info("transaction submitted", **_log_fields(id_, contract, method, payload))
+        return _unfinished(id_) if wait_s is None else await self.wait(id_, contract, method, payload, wait_s)
+
+    async def wait(self, id_: Digest, contract: str, method: str, payload: bytes, wait_s: float) -> Outcome:
+        """Wait for the block of a transaction that was sent."""
+        try:
+            async with asyncio.timeout(wait_s):
+                record = await self.engine.final(id_)
+        except TimeoutError:
+            return _unfinished(id_)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        receipt, fields = record.receipt, _log_fields(id_, contract, method, payload)
+        log.info("transaction final", **fields, height=record.height, accepted=receipt.accepted, code=receipt.code)
+        reason = refusal_message(contract, receipt.code, receipt.reason)
+        return Outcome(id_, True, record.height, receipt.accepted, receipt.code, reason)
+
+
+def _unfinished(id_: Digest) -> Outcome:
+    return Outcome(id_, False, 0, False, "", "")
+
+
+def _log_fields(id_: Digest, contract: str, method: str, payload: bytes) -> dict[str, str]:
+    return {"transaction": id_.hex(), "call": f"{contract}.{method}", **subject(contract, method, payload)}

@@ -1,0 +1,131 @@
+"""The calls that take consent back, and the files in `DIR/withdrawals/` that keep each until the ledger has it.
+
+Commands write these files themselves while the daemon is stopped, so the daemon lists them before it uses a consent.
+"""
+
+import os
+import time
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from node.app.folder.settings import Folder
+from node.base.codec import decode, encode
+from node.base.crypto import digest
+from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.edge.storage.files import sync_folder
+from node.ledger.audit import payload_of
+
+PENDING: Final = "pending"
+"""The code of an outcome whose call is in force at this member, but not on the ledger yet."""
+_SUFFIX: Final = ".call"
+
+
+class _Kind(NamedTuple):
+    title: str
+    """A format string over the call's fields."""
+    remains: str = ""
+    """What the other members can still do until the ledger has the call."""
+
+
+_ROUND = "The others can still finish a round that already has this member's update, and earlier models keep it."
+_SUMS = "The others can still finish a query that already has this member's last sums, and they keep earlier results."
+_REPLICAS = "Members that store a replica still serve it to a recipient that has the key. Nothing sent is recalled."
+_BUDGET = "A training round to which this member has already committed an update can still finish."
+_KINDS: Final = {
+    ("access", "cancel"): _Kind("cancellation of request {request}", _BUDGET),
+    ("access", "refuse"): _Kind("refusal of request {request}"),
+    ("access", "revoke"): _Kind("revocation of grant {request}", _REPLICAS),
+    ("agreements", "withdraw"): _Kind("withdrawal from agreement {agreement}", _REPLICAS),
+    ("membership", "leave"): _Kind("departure from the network", _ROUND),
+    ("privacy", "set-budget"): _Kind("privacy budget of {data}", _BUDGET),
+    ("privacy", "set-person-budget"): _Kind("privacy budget of {budget.data}", _BUDGET),
+    ("privacy", "withhold-key"): _Kind("withholding of the key of {data} from {recipient}", _REPLICAS),
+    ("replicas", "release"): _Kind("release of the replica of {data} at {holder}", "Its holder still stores it."),
+    ("resources", "release"): _Kind("release of lease {lease}"),
+    ("sharing", "unauthorize"): _Kind("revocation of {recipient}'s access to {data}", _REPLICAS),
+    ("studies", "refuse"): _Kind("refusal of study {study}"),
+    ("studies", "withdraw"): _Kind("withdrawal from study {study}", _SUMS),
+    ("tasks", "stop"): _Kind("stop of task {task}", "The others still run the items whose inputs they have."),
+    ("training", "leave"): _Kind("withdrawal from job {job}", _ROUND),
+    ("training", "refuse"): _Kind("refusal of job or query {job}"),
+    ("training", "stop"): _Kind("stop of job {job}", _ROUND),
+    ("training", "withdraw"): _Kind("withdrawal of job {job}"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Withdrawal:
+    """A contract call that takes consent back."""
+
+    contract: str
+    method: str
+    payload: bytes
+
+    @property
+    def title(self) -> str:
+        """Such as `withdrawal from study 5be1c0de`."""
+        call = payload_of(self.contract, self.method, self.payload)
+        fields = {name: getattr(call, name) for name in call.__dataclass_fields__}
+        short = {name: value.hex()[:8] if isinstance(value, bytes) else value for name, value in fields.items()}
+        return _KINDS[self.contract, self.method].title.format(**short)
+
+    @property
+    def pending_notes(self) -> tuple[str, ...]:
+        """What to tell the operator while the ledger doesn't have the call."""
+        note = (
+            f"The {self.title} is in force at this member, but not on the ledger yet. The daemon submits it until it "
+            "is, also after a restart, and `lepton status` lists it until then."
+        )
+        return tuple(filter(None, (note, _KINDS[self.contract, self.method].remains)))
+
+
+def withdrawal_of(contract: str, method: str, payload: bytes) -> Withdrawal | None:
+    """The call as a `Withdrawal`; None if it is malformed or takes no consent back."""
+    is_withdrawal = (contract, method) in _KINDS and payload_of(contract, method, payload) is not None
+    return Withdrawal(contract, method, payload) if is_withdrawal else None
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """The content of a withdrawal's file."""
+
+    withdrawal: Withdrawal
+    time_ms: int
+
+
+class WithdrawalFiles:
+    """One member's pending withdrawals. Methods raise `OSError`."""
+
+    def __init__(self, folder: Folder) -> None:
+        self.directory = folder.withdrawals
+
+    def add(self, withdrawal: Withdrawal) -> None:
+        """Store a withdrawal durably."""
+        make_private_folder(self.directory)
+        sync_folder(self.directory.parent)
+        content = encode(Stored(withdrawal, time.time_ns() // 1_000_000))
+        write_atomically(self.directory / _name(withdrawal), content, mode=PRIVATE_MODE)
+
+    def remove(self, withdrawal: Withdrawal) -> None:
+        """Forget a withdrawal that the ledger has answered."""
+        (self.directory / _name(withdrawal)).unlink(missing_ok=True)
+        sync_folder(self.directory)
+
+    def names(self) -> frozenset[str]:
+        """The names of the files. A name determines its call."""
+        try:
+            return frozenset(name for name in os.listdir(self.directory) if name.endswith(_SUFFIX))
+        except FileNotFoundError:
+            return frozenset()
+
+    def read(self, name: str) -> Stored:
+        """Raises `ValueError` if the file is damaged."""
+        stored = decode(Stored, (self.directory / name).read_bytes())
+        call = stored.withdrawal
+        if _name(call) != name or withdrawal_of(call.contract, call.method, call.payload) is None:
+            raise ValueError("its content does not match its name")
+        return stored
+
+
+def _name(withdrawal: Withdrawal) -> str:
+    return digest("lepton/withdrawal", encode(withdrawal)).hex() + _SUFFIX
