@@ -211,6 +211,15 @@ class MixedNetwork:
         return "\n".join(f"{finding.says}: {finding.advice}" for finding in findings if finding.area == area)
 
 
+def up_to_dither(value):
+    """Sites dither their real sums below the last bit, so a repeated query's floats may differ by rounding."""
+    if isinstance(value, dict):
+        return {key: up_to_dither(inner) for key, inner in value.items()}
+    if isinstance(value, list):
+        return [up_to_dither(inner) for inner in value]
+    return pytest.approx(value, rel=1e-9, abs=0) if isinstance(value, float) else value
+
+
 async def open_a_study(network: MixedNetwork) -> list[dict]:
     """Return the results of `QUERIES` while all members run the previous release."""
     draft, analysts = network.site.root / "study.toml", ("--analyst", PROPOSER, "--analyst", LAGGARD)
@@ -227,14 +236,14 @@ async def query_both_releases(network: MixedNetwork, expected: list[dict]) -> No
     """Each release asks a query that both answer, and saves a page that the other verifies."""
     for analyst, reader, query, result in zip((LAGGARD, PROPOSER), (PROPOSER, LAGGARD), QUERIES, expected, strict=True):
         page = network.site.root / f"{analyst}.html"
-        assert await network.ask(analyst, query, page) == result
+        assert await network.ask(analyst, query, page) == up_to_dither(result)
         assert await network.verifies(reader, page)
 
 
 async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> None:
     page = network.site.root / "upgraded.html"
     for query, result in zip(QUERIES, expected, strict=True):
-        assert await network.ask(PROPOSER, query, page) == result
+        assert await network.ask(PROPOSER, query, page) == up_to_dither(result)
         assert await network.verifies(LAGGARD, page)
     async with Member(network.site.folder(PROPOSER)) as member:
         ids = [Digest(bytes.fromhex(query["id"])) for query in await member.stats.list()]
