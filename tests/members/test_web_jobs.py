@@ -77,7 +77,7 @@ async def test_an_approval_takes_only_what_is_in_the_data_folder(tmp_path):
     async with served() as (member, _, browser):
         data = member.folder.root / "data"
         (data / "scans").mkdir(parents=True)
-        for path in (data / "rows.csv", data / ".hidden.csv", member.folder.root / "beside.csv"):
+        for path in (data / "rows.csv", data / "scans/a.csv", data / ".hidden.csv", member.folder.root / "beside.csv"):
             path.write_bytes(rows)
         (data / "link.csv").symlink_to(outside)
         job = await proposed(member)

@@ -3,7 +3,7 @@
 import asyncio
 import random
 import shutil
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,10 +14,12 @@ from node.api import Member
 from node.app.folder.settings import Settings, write_settings
 from node.app.folder.vaults import vault_of
 from node.app.folder.web_users import WebUsers
+from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.storage import KeyName
+from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
 from node.engine.submitter import VALID_MS, Submitter
 from node.engine.transfer.requests import DigestsRequest, Fetching
@@ -120,9 +122,25 @@ def signed(monkeypatch):
     return methods
 
 
+@pytest.fixture
+def served(monkeypatch):
+    """The kinds of requests for which m2 sends a chunk, directly or through a relay."""
+    kinds, answer = set(), Server._answer
+
+    async def recording(self, asker, ask):
+        async with aclosing(answer(self, asker, ask)) as chunks:
+            async for chunk in chunks:
+                if self._org == M2:
+                    kinds.add(ask.kind)
+                yield chunk
+
+    monkeypatch.setattr(Server, "_answer", recording)
+    return kinds
+
+
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))])
 @pytest.mark.parametrize("start", [study_scenario, job_scenario, task_scenario, download_scenario])
-async def test_nothing_derived_from_the_rows_is_sent_after_a_withdrawal(start, seed, signed, tmp_path):
+async def test_nothing_derived_from_the_rows_is_sent_after_a_withdrawal(start, seed, signed, served, tmp_path):
     chance, is_stopped = random.Random(f"{start.__name__} {seed}"), seed % 2
     async with AsyncExitStack() as stack:
         scenario = await start(stack, tmp_path)
@@ -140,7 +158,7 @@ async def test_nothing_derived_from_the_rows_is_sent_after_a_withdrawal(start, s
             outcome = await cluster[M2].up.backend.submit(contract, method, encode(call), None)
             await asyncio.sleep(0.05)
         signed.clear()
-        sent = [cluster.memory.moved(M2, peer).bulk for peer in (M1, M3)]
+        served.clear()
         if is_stopped:
             await cluster.restart(M2)
         await asyncio.sleep(chance.uniform(0.2, 1))
@@ -155,7 +173,7 @@ async def test_nothing_derived_from_the_rows_is_sent_after_a_withdrawal(start, s
         await cluster.until(lambda: scenario.has_ended() and not cluster[M2].up.backend.status()["withdrawals"], WAIT_S)
 
         assert (outcome.code, len(pending)) == ("pending", 1)
-        assert [cluster.memory.moved(M2, peer).bulk for peer in (M1, M3)] == sent
+        assert served <= {"ReachRequest", "SnapshotsRequest"}
         assert not [method for method in signed if method.startswith(DERIVED_FROM_ROWS)]
 
 
@@ -187,6 +205,19 @@ async def test_a_withdrawal_also_ends_an_amendment_that_this_member_has_approved
         await bench.submit(M2, "studies", "withdraw", studies.Withdraw(study, ""))
 
         await bench.cluster.until(lambda: studies.study(state(bench.cluster, "studies"), amendment).ended_by == M2)
+
+
+async def test_a_pending_refusal_leaves_a_query_that_has_started():
+    async with study_cluster(2, analyst=False) as bench:
+        await bench.start()
+        hold = bench.hold(M1, "commit")
+        query = await bench.ask()
+        await hold.reached.wait()
+
+        refusal = Withdrawal("training", "refuse", encode(training.Refuse(query, "Not covered by our approval.")))
+        WithdrawalFiles(bench.cluster[M2].folder).add(refusal)
+
+        assert (await bench.ended(query))["reason"].startswith("m2")
 
 
 async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_path):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -58,6 +58,8 @@ class Withdrawals(Capability):
         self._on_change = on_change
         self._deliveries: dict[Withdrawal, _Delivery] = {}
         self._wake = asyncio.Event()
+        self._budgets = asyncio.Lock()
+        """The last budget that reaches the ledger counts, so they must arrive in the operator's order."""
 
     def status(self) -> Mapping[str, Any]:
         self._pending.refresh()
@@ -66,9 +68,11 @@ class Withdrawals(Capability):
 
     async def submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         """Put a withdrawal into force here, and wait for the ledger if it can answer. Raises `OperatorRefusal`."""
+        call = withdrawal.contract, withdrawal.method, withdrawal.payload
+        if self._pending.is_request_to_finish(withdrawal):
+            return await self._transactions.submit(*call, wait_s)
         if not self._pending.is_valid(withdrawal) and self._has_quorum():
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
-            call = withdrawal.contract, withdrawal.method, withdrawal.payload
             if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
                 return outcome
             wait_s = None
@@ -100,11 +104,12 @@ class Withdrawals(Capability):
                 await _wait_for(self._wake, POLL_S)
 
     async def _deliver(self, withdrawal: Withdrawal, delivery: _Delivery) -> None:
-        outcome = await self._include(withdrawal, delivery)
-        tried: set[Withdrawal] = set()
-        while call := next(filter(self._pending.is_valid, set(self._pending.follow_ups(withdrawal)) - tried), None):
-            later = await self._include(call, delivery)
-            tried.add(call)
+        async with self._budgets if withdrawal.method.endswith("-budget") else nullcontext():
+            outcome = await self._include(withdrawal, delivery)
+        tried, is_valid = set[Withdrawal](), self._pending.is_valid
+        while calls := [call for call in self._pending.follow_ups(withdrawal) if call not in tried and is_valid(call)]:
+            later = await self._include(calls[0], delivery)
+            tried.add(calls[0])
             outcome = outcome if outcome.accepted else later
         if not outcome.accepted:
             log.warning("withdrawal has nothing to take back", what=withdrawal.title, reason=outcome.reason)

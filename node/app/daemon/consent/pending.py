@@ -71,6 +71,14 @@ class PendingState:
         """Whether the committed state would accept the call."""
         return self._apply(Overlay(self.committed), withdrawal)
 
+    def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
+        """Whether the call stops an exact job. That needs one more sum, and repeating it would discard the model."""
+        if (withdrawal.contract, withdrawal.method) != ("training", "stop"):
+            return False
+        call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+        job = training.job(view(self.committed, training.CONTRACT), call.job)
+        return job is not None and job.exact
+
     def follow_ups(self, withdrawal: Withdrawal) -> Iterator[Withdrawal]:
         """Further calls that carry out the same decision, where they are valid.
 
@@ -84,6 +92,8 @@ class PendingState:
                 # A stop that takes effect later needs this member's last sums.
                 if withdrawal.method != "stop":
                     yield Withdrawal("training", "leave", encode(training.Leave(call.job, why)))
+                    # A query accepts only a rule's name as the reason.
+                    yield Withdrawal("training", "leave", encode(training.Leave(call.job, "")))
             case "access", "refuse" | "revoke":
                 yield Withdrawal("access", "refuse", encode(access.Refuse(call.request, why)))
                 yield Withdrawal("access", "revoke", encode(access.Revoke(call.request, why)))
