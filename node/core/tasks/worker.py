@@ -125,14 +125,16 @@ class Worker:
         if (work := self._ranges.get(range_id)) is not None:
             work.remaining, work.is_suspended = 0, True
 
+    def withhold(self, why_not_sent: Callable[[RangeId, Task], str | None]) -> None:
+        """Suspend the unreported results on this member's data that may no longer leave. Even their digests may not."""
+        for range_id, work in self._ranges.items():
+            if work.result and not work.is_over and work.task.terms.sources and why_not_sent(range_id, work.task):
+                work.result, work.is_suspended = None, True
+
     def poll(self, ledger: Readable, pools: Sequence[Pool], why_not: WhyNot, *, time_ms: int) -> list[Effect]:
         """Return the effects to perform."""
         book = view(ledger, tasks.NAME)
         effects = self._reconcile(book, pools, why_not)
-        for range_id, work in self._ranges.items():
-            # The digest of a result on this member's data is derived from its rows.
-            if work.result and not work.is_over and work.task.terms.sources and why_not(range_id.task, work.task):
-                work.result, work.is_suspended = None, True
         waiting = self._waiting(book, pools, time_ms)
         suspended = {range_id.task: work.task for range_id, work in self._ranges.items() if work.is_suspended}
         declines = self._decline(ledger, suspended | waiting, why_not, time_ms)

@@ -95,9 +95,7 @@ class Serving:
         )
         if not is_reported:
             return "this member has reported no such result"
-        # A result on this member's data also needs a program that is still allowed.
-        why_not = self._permissions.why_not_run if task.terms.sources else self._permissions.why_not_granted
-        return why_not(range_id, task)
+        return self._permissions.why_not_sent(range_id, task, self._task_store.ever_held)
 
     def _input(self, asker: OrgId, request: TaskInput) -> Chunks:
         return _file(self._task_store.input(request.content.hex()))
