@@ -10,7 +10,9 @@ import pytest
 from node.app.daemon.job_files import JobFileRequest
 from node.base.types import Digest
 from node.engine.tasks.requests import Serving, TaskInput, TaskResult, TaskResultFile
+from node.engine.tasks.store import TaskStore
 from node.engine.training.files import file_digest
+from node.engine.training.jobs import OwnJobs
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -25,6 +27,7 @@ from node.ledger.contracts.access import Fetch
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.replicas import Replicate
 from node.ledger.contracts.training import (
+    DEADLINE_MS_MAX,
     Approve,
     JobTerms,
     Leave,
@@ -48,7 +51,9 @@ from tests.tools.sharing import add_rows, grant, say
 
 
 @pytest.mark.slow
-async def test_all_other_requests(tmp_path):
+async def test_all_other_requests(tmp_path, monkeypatch):
+    # The members have no data for the job. If they reported that, it could fail before one of them leaves.
+    monkeypatch.setattr(OwnJobs, "self_reports", lambda self: iter(()))
     async with Cluster(6, network="memory") as cluster:
         owner, entitled, holder, left, late, outsider = (member.org for member in cluster.running)
         handlers = {org: cluster[org].up.exchange._served for org in (owner, entitled, holder)}
@@ -69,6 +74,7 @@ async def test_all_other_requests(tmp_path):
         source = Digest(hashlib.sha256(b"# a program").digest())
         recipe = json.dumps({"model": {"kind": "program", "sha256": source.hex()}}).encode()
         terms = JobTerms("job", "tests", (owner, entitled, holder, left, late), 1, 1, recipe)
+        terms = replace(terms, progress_deadline_ms=DEADLINE_MS_MAX)
         job = await say(cluster, owner, "training", *proposal(terms, start_with=3))
         own_job = await say(cluster, outsider, "training", *proposal(replace(terms, participants=(owner, outsider))))
         file = JobFileRequest(job, source, 0, 1)
@@ -100,14 +106,14 @@ async def test_all_other_requests(tmp_path):
     assert served == OTHERS
 
 
-def test_task_requests():
+def test_task_requests(tmp_path):
     bench, secret = ContractBench(tasks.TASKS, ["owner", "runner", "other"]), file_digest(b"secret")
     call = tasks.Propose("a", NOTHING, NOTHING, 9, (), "", resources.Amount(1, 1), 10**6, 10**6)
     task, _ = bench.call("owner", "propose", call)
     bench.call("runner", "take", tasks.Take((), (task,), 1))
     bench.call("runner", "take", tasks.Take((tasks.Report(task, 0, NOTHING),), (), 0))
     own_task, _ = bench.call("other", "propose", replace(call, inputs=secret))
-    permissions = SimpleNamespace(why_not_granted=lambda range_id, task: None)
+    permissions = SimpleNamespace(why_not_sent=lambda range_id, task, reviewed: None)
     served = {}
 
     for server, peer, request in (
@@ -115,7 +121,7 @@ def test_task_requests():
         ("runner", "owner", TaskResult(task, 0)),
         ("runner", "owner", TaskResultFile(task, 0, 0, "out")),
     ):
-        serving = Serving(server, bench.state, None, lambda task: {secret.hex()}, permissions)
+        serving = Serving(server, bench.state, TaskStore(tmp_path), lambda task: {secret.hex()}, permissions)
         (handler,) = (each for each in serving.served() if each.request is type(request))
         # Tasks know nothing of jobs, so the other roles are all outsiders.
         asked = {OUTSIDE: request, SAME_DIGEST: replace(request, task=own_task)}

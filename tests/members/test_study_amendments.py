@@ -82,6 +82,20 @@ async def test_options_carry_over_from_another_branch_under_another_spelling_or_
             await net.approve("m1", "")
 
 
+async def test_options_carry_over_if_the_owner_names_the_same_table_again():
+    async with study_cluster(1, analyst=False) as net:
+        await net.propose()
+        await net.approve("m1", choices={"missing": {"score": ["7"]}, "drop_incomplete": ["score"]})
+        write_rows(net.cluster["m1"], rows_of("m3"), "other.csv")
+        options = "--drop-incomplete score --missing score=7"
+
+        await net.propose(amends=net.id)
+
+        same, other = await review(net, "rows.csv"), await review(net, "other.csv")
+        assert f"these options of your earlier approval still apply: {options}" in same["notes"]
+        assert f"WARNING: these options no longer apply: {options}" in other["notes"]
+
+
 async def test_an_amendment_keeps_the_approved_version_of_the_data_or_stops(tmp_path):
     async with study_cluster(1, analyst=False) as net:
         m1 = net.cluster["m1"]

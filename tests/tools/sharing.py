@@ -28,11 +28,25 @@ async def say(cluster: Cluster, org: str, contract: str, method: str, call: Any)
     return record.receipt.transaction
 
 
+def held_vault(member: ClusterMember):
+    """The member's vault. The keys of an in-process member are not on disk."""
+    return vault_of(member.folder, member.org, [key for key in member.keys.held if key.name is KeyName.DATA])
+
+
+def use_held_keys(connected: Member, member: ClusterMember) -> None:
+    """Let a client open the vault of an in-process member."""
+
+    async def open_vault():
+        return held_vault(member)
+
+    connected._session.__dict__["vault"] = open_vault
+
+
 async def add_rows(cluster: Cluster, data: str, rows: str, folder: Path) -> None:
     """Add a CSV text to its owner's vault and register it. Leaves no file in `folder`."""
     org, _, name = data.partition("/")
     owner, file = cluster[org], folder / f"{name}.csv"
-    vault = vault_of(owner.folder, owner.org, [key for key in owner.keys.held if key.name is KeyName.DATA])
+    vault = held_vault(owner)
     file.write_text(rows)
     version = await asyncio.to_thread(vault.add, open_source(file), name, label="", purpose="", now_ms=1)
     file.unlink()

@@ -144,7 +144,7 @@ class Egress(_Strict):
     values_max: Annotated[int, Field(gt=0)] | None = None
     """The most values that a job's updates may have. Checked at approval, and again before an update is sent."""
     require_secure: Annotated[bool, Field(strict=True)] = False
-    """Whether jobs must use secure aggregation."""
+    """Whether jobs must use secure aggregation. In a query, it applies to every printed group."""
     epsilon_max: Annotated[float, Field(ge=0.01, le=1000, strict=True)] | None = None
     """Each job must use differential privacy, with at most this ε at `delta`."""
     delta: Annotated[float, Field(ge=1e-30, le=0.01, strict=True)] = DEFAULT_DELTA
@@ -153,7 +153,7 @@ class Egress(_Strict):
     unit: Annotated[str, Field(strict=True)] | None = None
     """Each job must use person-level differential privacy, with this id column as its `[privacy] unit`."""
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
-    """Each job's `minimum` must be at least this."""
+    """Each job's `minimum`, and the number of sites in every printed group of a query, must be at least this."""
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
     """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
     k_min: Annotated[int, Field(ge=1, strict=True)] = 1

@@ -78,6 +78,12 @@ class Withdrawal:
         )
         return tuple(filter(None, (note, _KINDS[self.contract, self.method].remains)))
 
+    @property
+    def final_notes(self) -> tuple[str, ...]:
+        """What the others can still do although the ledger has the call."""
+        remains = _KINDS[self.contract, self.method].remains
+        return (remains,) if remains in (_ROUND, _SUMS) else ()
+
 
 def withdrawal_of(contract: str, method: str, payload: bytes) -> Withdrawal | None:
     """The call as a `Withdrawal`; None if it is malformed or takes no consent back."""

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import structlog
@@ -118,7 +118,7 @@ class Withdrawals(Capability):
         self._files.remove(withdrawal)
         self._pending.refresh()
         del self._deliveries[withdrawal]
-        delivery.outcome = outcome
+        delivery.outcome = replace(outcome, notes=withdrawal.final_notes) if outcome.accepted else outcome
         delivery.done.set()
         self._on_change()
 

@@ -16,7 +16,8 @@ from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Served
 from node.engine.training.consent import Stop
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts import studies, training
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
 from node.ledger.contracts.training import JobView
@@ -45,7 +46,7 @@ class ConsentGate:
         self.pending.refresh()
         for path in self.pending.damaged:
             return f"the withdrawal in {path} is damaged; repeat the command that made it, then delete the file"
-        if any(stored.withdrawal.contract == "membership" for stored in self.pending.stored):
+        if self._is_leaving():
             return "this member is leaving the network"
         return RESTORED if self.is_stale() else None
 
@@ -84,6 +85,15 @@ class ConsentGate:
             if not all(self.rows.is_stored(data, root) for root in versions_read(self.pending, task, data)):
                 return f"{data}: A version that the task may read is not in its owner's vault."
         return None
+
+    def _is_leaving(self) -> bool:
+        """From the operator's call until the ledger removes this member, which it does a few blocks after the call."""
+        if any(stored.withdrawal.contract == membership.NAME for stored in self.pending.stored):
+            return True
+        state = self.pending.committed
+        members = members_at_head(state)
+        coming = membership.coming_members(view(state, membership.NAME), members)
+        return self.org in members.keys and self.org not in coming.keys
 
     def _is_withdrawn(self, job: JobView) -> bool:
         if job.study is not None and not job.active:

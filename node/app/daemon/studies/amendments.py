@@ -97,7 +97,10 @@ def merged(earlier: Choices, added: Choices) -> Choices:
 
 def spellings(names: Collection[str], columns: Iterable[str]) -> list[str]:
     """The columns that could be read from the same column of a table as one of `names`."""
-    return [column for column in columns if any(_match_names([name], [column]) for name in names)]
+    # Imported lazily: loads pyarrow, which an idle daemon doesn't need.
+    from node.tables.matching import match_names
+
+    return [column for column in columns if any(match_names([name], [column]) for name in names)]
 
 
 def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
@@ -126,10 +129,3 @@ def _terms(study: StudyView) -> dict[str, str]:
         "quota": f"{terms.quota:,} queries",
         "expires": iso(terms.expires_ms),
     }
-
-
-def _match_names(*arguments: Any, **options: Any) -> Any:
-    # Imported lazily: loads pyarrow, which an idle daemon doesn't need.
-    from node.tables.matching import match_names
-
-    return match_names(*arguments, **options)

@@ -47,7 +47,7 @@ _RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
 """Releases with folder format 1 reject these."""
 _VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
 _COLUMNS = TypeAdapter(tuple[str, ...])
-_CHOOSE_AGAIN = "to choose your data and options again, pass --data FILE or --dataset NAME"
+_CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class _Chosen:
 
     @property
     def name(self) -> str:
-        return self.selection.path if isinstance(self.selection, FileCommitment) else self.selection.data
+        return _name_of(self.selection)
 
     @property
     def commitment(self) -> Digest:
@@ -160,15 +160,18 @@ class StudyApprovals:
         ]
         carried, last = carried_choices(earlier, plan), stored[0] if stored else None
         hints = () if last is None else last.read_as
+        read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
+        lost = lost_drops(earlier[0][1], plan) if earlier else []
         if options.data or options.data_set:
-            # The other options describe the earlier table.
+            # The other options describe the earlier table, and may not fit another.
             chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
+            if last is not None and chosen.name == await asyncio.to_thread(self._table_name, versions[0]):
+                chosen = replace(chosen, choices=merged(carried, added), read_as=read_as)
         elif last is None:
             raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
-        elif lost := lost_drops(earlier[0][1], plan):
+        elif lost:
             raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
         else:
-            read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
             chosen = await self._reuse(
                 study, versions[0], last, replace(options, read_as=read_as), merged(carried, added)
             )
@@ -176,7 +179,7 @@ class StudyApprovals:
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
         choices = chosen.choices.model_copy(update={"omit": omit})
-        before, now = as_options(carried, hints), as_options(choices, chosen.read_as)
+        before, now = [*as_options(carried, hints), *lost], as_options(choices, chosen.read_as)
         notes = [
             f"{label}: {' '.join(texts)}"
             for label, texts in (
@@ -185,7 +188,19 @@ class StudyApprovals:
             )
             if texts
         ]
+        notes += [
+            f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so its options, such as "
+            "--omit, no longer apply"
+            for version, own in zip(versions, stored, strict=True)
+            if own is None
+        ]
         return replace(chosen, choices=choices, notes=tuple(notes))
+
+    def _table_name(self, version: StudyView) -> str | None:
+        """The name of the file or data set of an earlier approval. Blocking."""
+        approval = version.approval_of(self._org)
+        selection = approval and read_selection(self._folder.approvals, version.id, approval.data)
+        return None if selection is None else _name_of(selection)
 
     def _stored(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
         """Naming the data again is the remedy for a lost record. Blocking."""
@@ -338,3 +353,7 @@ class StudyApprovals:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
+
+
+def _name_of(selection: FileCommitment | SelectedDataSet) -> str:
+    return selection.path if isinstance(selection, FileCommitment) else selection.data
