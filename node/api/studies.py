@@ -20,7 +20,7 @@ from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import OPEN, current_study, latest_versions, plan_of, short
 from node.base.types import OrgId
 from node.ledger.contracts import studies
-from node.operator import DaemonRefused, Outcome, topics
+from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
 
 if TYPE_CHECKING:
     from node.app.formats.studyfile import StudyFile
@@ -296,11 +296,13 @@ class Studies:
         """
         check_reason(why)
         if allow_without_me:
-            details = await self.get(study)
+            try:
+                details = await self.get(study)
+            except DaemonUnreachable:
+                return _without_consent(await self.withdraw(study, why))
             await self._require_consent_possible(details)
             if details["state"] in OPEN and not (outcome := await self.withdraw(details["id"], why)).final:
-                note = "--allow-without-me was not recorded; repeat the command when the ledger advances again."
-                return replace(outcome, notes=(*outcome.notes, note))
+                return _without_consent(outcome)
             return await self._allow_without(details)
         id_ = await self._session.find("study", study)
         return await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
@@ -407,3 +409,8 @@ def _file_of(study: Study) -> "StudyFile":
 
 def _today() -> datetime.date:
     return datetime.datetime.now(datetime.UTC).date()
+
+
+def _without_consent(outcome: Outcome) -> Outcome:
+    note = "--allow-without-me was not recorded; repeat the command when the ledger advances again."
+    return replace(outcome, notes=(*outcome.notes, note))

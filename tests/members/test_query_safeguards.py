@@ -128,3 +128,21 @@ async def test_a_version_1_veto_is_shown_with_quoted_commands():
 
         assert "--missing a b=CODE" in result["state"]
         assert "--missing 'a b=CODE'" in result["message"]
+
+
+@pytest.mark.parametrize(
+    ("version", "change"),
+    [(4, {"columns": {"g": {"kind": "categorical", "levels": ("b", "a", "c")}}}), (3, {"per_site_rules": True})],
+    ids=["reordered-levels", "stricter-rules"],
+)
+async def test_sites_veto_a_rare_level_that_another_branch_merged_with_another_partner(version, change):
+    async with study_cluster(analyst=False, protocol=version) as net:
+        write_levels(net, (12, 10, 1), (10, 14, 0), (10, 14, 0))
+        origin = await net.propose(PLAN)
+        one, other = await net.propose(PLAN, amends=origin), await net.propose(PLAN | change, amends=origin)
+        await net.activate(one)
+        assert len(await levels(net, await net.ask(TABLE))) == 2
+
+        await net.activate(other)
+
+        assert (await net.run(TABLE))["rule"] == "cell-size"

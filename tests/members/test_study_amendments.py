@@ -111,3 +111,29 @@ async def test_an_amendment_keeps_the_approved_version_of_the_data_or_stops(tmp_
 
         assert (await review(net))["rows"] == 60
         assert (await review(net, data_set="m1/rows"))["rows"] == 80
+
+
+async def test_an_owner_approves_versions_only_in_the_order_of_their_proposals():
+    async with study_cluster(1, analyst=False) as net:
+        first = await net.start()
+        earlier, later = await net.propose(amends=first), await net.propose(amends=first, quota=500)
+        await net.approve("m1", "")
+
+        net.id = earlier
+
+        with pytest.raises(OperatorRefusal, match=f"approved a later version of this study, {later.hex()[:8]}"):
+            await net.approve("m1", "")
+
+
+async def test_approval_warns_that_a_lost_record_had_options():
+    async with study_cluster(1, analyst=False) as net:
+        first = await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        for path in net.cluster["m1"].folder.approvals.glob(f"{first.hex()}*"):
+            path.unlink()
+
+        await net.propose(amends=first)
+
+        assert any(
+            "is lost, so its options, such as --omit" in note for note in (await review(net, "rows.csv"))["notes"]
+        )

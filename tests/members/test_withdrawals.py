@@ -1,17 +1,21 @@
 """Taking consent back: amendments, deleted data, departures and restores."""
 
 import asyncio
+import hashlib
+import json
 import shutil
 
+from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.web_users import WebUsers
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
-from tests.tools.sharing import add_rows, client, use_held_keys
+from tests.tools.proposals import proposal
+from tests.tools.sharing import add_rows, client, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
@@ -110,3 +114,32 @@ async def test_a_member_that_leaves_the_network_pauses_until_it_is_removed():
         while M2 in members_at_head(leaver.store.state).keys:
             assert leaver.backend.status()["paused_because"] == "this member is leaving the network"
             await asyncio.sleep(0.001)
+
+
+async def test_a_withdrawal_also_ends_the_other_branch_of_a_study():
+    async with study_cluster(2, analyst=False) as bench:
+        origin = await bench.propose()
+        one, other = await bench.propose(amends=origin), await bench.propose(amends=origin)
+        for branch in (one, other):
+            await bench.activate(branch)
+
+        await bench.cluster[M2].up.backend.submit("studies", "withdraw", encode(studies.Withdraw(other, "")), WAIT_S)
+
+        await bench.cluster.until(lambda: studies.study(state(bench.cluster, "studies"), one).ended_by == M2)
+
+
+async def test_a_pending_withdrawal_of_a_job_ends_downloads_of_its_files():
+    async with Cluster(2, network="memory") as cluster:
+        source = Digest(hashlib.sha256(b"# a program").digest())
+        recipe = json.dumps({"model": {"kind": "program", "sha256": source.hex()}}).encode()
+        job = await say(cluster, M2, "training", *proposal(training.JobTerms("job", "tests", (M1, M2), 1, 1, recipe)))
+        why_not, request = (
+            cluster[M2].up.exchange._served[JobFileRequest.TAG].why_not,
+            JobFileRequest(job, source, 0, 1),
+        )
+        assert why_not(M1, request) is None
+        await cluster.kill(M1)
+
+        await cluster[M2].up.backend.submit("training", "withdraw", encode(training.Withdraw(job)), None)
+
+        assert why_not(M1, request) == "the job was withdrawn"

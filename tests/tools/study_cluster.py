@@ -123,6 +123,12 @@ class Studies:
         await self.cluster.until_height(outcome.height, WAIT_S)
         return outcome
 
+    async def activate(self, id_):
+        """Approve a proposed study at every owner."""
+        self.id = id_
+        for org in self.owners:
+            await self.approve(org)
+
     async def start(self, plan=None, **changes):
         """Propose a study, and approve it at all its owners."""
         await self.propose(plan, **changes)

@@ -438,7 +438,7 @@ class MemberNode:
     def _assemble_backend(
         self, clock: Clock, members: LedgerMembers, approvals: Approvals, learner: ProcessLearner
     ) -> None:
-        job_files = JobFiles(self.org, self._folder, self.store.state, self.fetcher)
+        job_files = JobFiles(self.org, self._folder, self.store.state, self._pending, self.fetcher)
         router = Router(read_proxy(self._folder.root, self._settings.network))
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
@@ -457,8 +457,8 @@ class MemberNode:
             self.monitor,
         ]
         for capability in self.capabilities:
-            served = capability.served()
-            self.exchange.register(self._gate.guard(served) if capability in (self.transfers, self.tasks) else served)
+            served, is_guarded = capability.served(), capability in (self.transfers, self.tasks, job_files)
+            self.exchange.register(self._gate.guard(served) if is_guarded else served)
         status = StatusReader(
             self.org,
             self._genesis.body.name,

@@ -48,10 +48,12 @@ class JobFileRequest:
 class JobFiles(Capability):
     """Serves the files of this member's jobs, and downloads those of others when the operator asks."""
 
-    def __init__(self, org: OrgId, folder: Folder, state: StateReader, fetcher: Fetcher) -> None:
+    def __init__(self, org: OrgId, folder: Folder, state: StateReader, pending: StateReader, fetcher: Fetcher) -> None:
+        """`pending` is the state with this member's pending withdrawals."""
         self._org = org
         self._store = SharedStore(org, folder)
         self._state = state
+        self._pending = pending
         self._fetcher = fetcher
         self._changed: set[Digest] = set()
         self._wake = asyncio.Event()
@@ -132,7 +134,7 @@ class JobFiles(Capability):
             ) from error
 
     def _why_not(self, peer: OrgId, request: JobFileRequest) -> str | None:
-        job = training.job(view(self._state, training.CONTRACT), request.job)
+        job = training.job(view(self._pending, training.CONTRACT), request.job)
         if job is None or peer not in job.terms.participants:
             return "only the job's participants may fetch this"
         if job.proposer != self._org or request.file.hex() not in shared_sizes(job):

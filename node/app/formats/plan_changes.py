@@ -40,9 +40,11 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
         ]
         rows += [(f"{what} {name}", "removed") for name in before if name not in after]
     for name, column in new.columns.items():
-        if isinstance(column, NumericColumn) and isinstance(earlier := old.columns.get(name), NumericColumn):
-            rows += _point_changes(f"cuts of {name}", earlier.cuts, column.cuts)
-            rows += _point_changes(f"survival times of {name}", earlier.time_grid, column.time_grid)
+        earlier = old.columns.get(name)
+        if isinstance(column, NumericColumn):
+            cuts, times = (earlier.cuts, earlier.time_grid) if isinstance(earlier, NumericColumn) else ((), ())
+            rows += _point_changes(f"cuts of {name}", cuts, column.cuts)
+            rows += _point_changes(f"survival times of {name}", times, column.time_grid)
     return rows
 
 
@@ -53,12 +55,12 @@ def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> li
         for verb, points in (("adds", {*new} - {*old}), ("removes", {*old} - {*new}))
         if points
     ]
-    return [(label, "; ".join(parts))] if old and parts else []
+    return [(label, "; ".join(parts))] if parts else []
 
 
 def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
     if isinstance(column, CategoricalColumn):
-        yield f"levels {', '.join(column.levels)}"
+        yield f"levels {_listed(column.levels)}"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
@@ -67,4 +69,9 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
         if column.exposure:
             yield "exposure"
     if column.missing:
-        yield f"missing: {', '.join(column.missing)}"
+        yield f"missing: {_listed(column.missing)}"
+
+
+def _listed(values: Sequence[str]) -> str:
+    """Quoted where different lists would otherwise read the same."""
+    return ", ".join(repr(value) if set(value) & set(",;'\"") else value for value in values)

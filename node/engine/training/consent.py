@@ -12,7 +12,7 @@ from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import LeavesRequest, ModelRequest, StatisticsRequest
 from node.engine.training.starts import start_digest
 from node.ledger.contracts import training
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training import JobState, JobView
 
 STOPPED: Final = "this member no longer takes part in this job"
 
@@ -38,7 +38,10 @@ def guard(served: Iterable[Served[Any]], org: OrgId, state: StateReader, stop_of
         if (why := handler.why_not(peer, request)) is not None or (job := read_job(request.job)) is None:
             return why
         if isinstance(request, ModelRequest) and request.model == start_digest(job):
-            return None
+            # It predates the job, and the others need it from a proposer that has left.
+            stop = stop_of(job)
+            is_withheld = job.state in (JobState.WITHDRAWN, JobState.REFUSED) or (stop and not stop.is_reported)
+            return STOPPED if is_withheld else None
         # The last round of a job that failed or was stopped stays open on the ledger.
         is_over = not job.active and isinstance(request, LeavesRequest | StatisticsRequest)
         return STOPPED if is_over or job.is_left_out(org) or stop_of(job) is not None else None

@@ -102,10 +102,12 @@ class PendingState:
                     yield Withdrawal("studies", "withdraw", encode(studies.Withdraw(id_, why)))
 
     def _approved_versions(self, id_: Digest) -> Iterator[Digest]:
-        """The study and its later amendments, as far as this member has approved them."""
+        """The versions of a study that this member has approved: all of them, or only a proposal's own amendments."""
+        own = studies.studies_of(view(self.committed, studies.CONTRACT), self._org)
+        origins = {study.origin for study in own if study.id == id_ and len(study.approvals) == len(study.terms.owners)}
         family = {id_}
-        for study in reversed(studies.studies_of(view(self.committed, studies.CONTRACT), self._org)):
-            if study.id in family or study.terms.amends in family:
+        for study in reversed(own):
+            if study.id in family or study.terms.amends in family or study.origin in origins:
                 family.add(study.id)
                 if study.approval_of(self._org) is not None:
                     yield study.id

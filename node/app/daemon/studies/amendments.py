@@ -1,6 +1,7 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
 from collections.abc import Collection, Iterable, Sequence
+from itertools import takewhile
 from typing import Any
 
 from node.analytics.data.choices import Choices, option
@@ -30,6 +31,15 @@ def approved_versions(state: StateReader, org: OrgId, study: StudyView) -> list[
         if other.origin == study.origin and other.id != study.id and other.approval_of(org) is not None
         if not is_decided or other.proposed <= study.proposed
     ]
+
+
+def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
+    """A version that was proposed after this one, and that the member has approved.
+
+    The ledger keeps the order of proposals but not of approvals, so an owner approves versions only in that order.
+    """
+    later = takewhile(lambda other: other.id != study.id, studies.studies_of(view(state, studies.CONTRACT), org))
+    return next((other for other in later if other.origin == study.origin and other.approval_of(org)), None)
 
 
 def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:

@@ -17,6 +17,7 @@ from node.app.daemon.studies.amendments import (
     as_options,
     baseline,
     carried_choices,
+    later_approval,
     lost_drops,
     merged,
     spellings,
@@ -140,6 +141,11 @@ class StudyApprovals:
         if study.approval_of(self._org) is not None:
             raise OperatorRefusal(
                 f"you have approved this study; to change your data or choices: lepton study amend {study.id.hex()[:8]}"
+            )
+        if (later := later_approval(self._state, self._org, study)) is not None:
+            raise OperatorRefusal(
+                f"you have approved a later version of this study, {later.id.hex()[:8]}; to return to this one, "
+                f"propose it again: lepton study amend {study.id.hex()[:8]}"
             )
 
     async def _choose(self, study: StudyView, options: StudyOptions) -> _Chosen:

@@ -27,7 +27,7 @@ from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Total
 from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State, VetoError
-from node.engine.training.algorithms.table_history import has_version_1_tables, rules_changed
+from node.engine.training.algorithms.table_history import has_version_1_tables, levels_reordered, rules_changed
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
@@ -198,8 +198,8 @@ class Statistics(Algorithm):
                 computation_of(study, self.job).has_groups or (totals and totals[0].counts[0] < least)
             ):
                 raise VetoError(Rule.CONTRIBUTORS.value)
-            merges_by_counts = self._version == 1 or safeguards.merges_by_counts
-            if merges_by_counts and len(totals) < VETO_ROUNDS_MAX and rules_changed(self._ledger, study, self.job):
+            partners_changed = rules_changed if self._version == 1 or safeguards.merges_by_counts else levels_reordered
+            if len(totals) < VETO_ROUNDS_MAX and partners_changed(self._ledger, study, self.job):
                 safeguards = safeguards.model_copy(update={"vetoes_small_cells": True})
             words = await self._rows.contribute(
                 study, self.job, file, secret, own_cells=own_cells, safeguards=safeguards
