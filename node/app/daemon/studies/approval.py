@@ -205,7 +205,9 @@ class StudyApprovals:
     def _table_name(self, version: StudyView) -> str | None:
         """The name of the file or data set of an earlier approval. Blocking."""
         approval = version.approval_of(self._org)
-        selection = approval and read_selection(self._folder.approvals, version.id, approval.data)
+        if approval is None:
+            return None
+        selection = read_selection(self._folder.approvals, version.id, approval.data)
         return None if selection is None else _name_of(selection)
 
     def _stored(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
