@@ -1,13 +1,13 @@
 """Requests for access to data sets, and the owners' decisions."""
 
-from node.api.arguments import check_reason, parse_operation, require_none
+from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.app.formats.checks.data import request_problems
 from node.base.types import Digest
 from node.ledger.contracts import access
-from node.operator import Outcome, topics
+from node.operator import DaemonUnreachable, Outcome, topics
 
 
 class Requests:
@@ -108,7 +108,13 @@ class Requests:
         return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:
-        return Digest(bytes.fromhex((await self.get(request))["id"]))
+        """A full id needs no ledger, which a restored member doesn't have yet."""
+        try:
+            return Digest(bytes.fromhex((await self.get(request))["id"]))
+        except DaemonUnreachable:
+            if len(request) != 64:
+                raise
+            return parse_digest(request, "request")
 
 
 def grant_effect(request: Request) -> str:

@@ -14,7 +14,7 @@ from node.api.errors import InvalidArgument, NotAccepted
 from node.api.shapes import DataSet
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
-from node.app.folder.withdrawals import PENDING, WithdrawalFiles, withdrawal_of
+from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles, withdrawal_of
 from node.base.codec import encode
 from node.base.output_links import require_no_output_link
 from node.base.threads import run_in_thread as run_in_thread
@@ -135,8 +135,21 @@ class Session:
             if withdrawal is None or not (folder.genesis.exists() or folder.ledger.exists()):
                 raise
             WithdrawalFiles(folder).add(withdrawal)
-            outcome = Outcome(b"", False, 0, False, PENDING, "", withdrawal.pending_notes)
+            notes = withdrawal.pending_notes(has_effect=self._has_effect(withdrawal))
+            outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
+
+    def _has_effect(self, withdrawal: Withdrawal) -> bool:
+        """Whether the stopped daemon's ledger file has anything that the call takes back."""
+        # Imported lazily: they load every contract.
+        from node.app.daemon.consent.pending import PendingState
+        from node.edge.storage import SqliteReader
+
+        folder = Folder(self.folder)
+        with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
+            pending = PendingState(self.settings.org_id, Digest(bytes(32)), state, WithdrawalFiles(folder))
+            return pending.has_effect(withdrawal)
+        return False
 
     async def lookup(self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:
         """Query the daemon or, if that is unreachable, the ledger's file, which must then have exactly one match."""

@@ -281,7 +281,8 @@ class Studies:
         """Refuse a proposed study as a data owner, which ends it. All members can read `why`."""
         check_reason(why)
         id_ = await self._session.find("study", study)
-        return await self._session.submit(studies.CONTRACT, "refuse", studies.Refuse(id_, why))
+        outcome = await self._session.submit(studies.CONTRACT, "refuse", studies.Refuse(id_, why))
+        return await self._noting_active_version(id_.hex(), outcome)
 
     async def withdraw(self, study: str, why: str = "", *, allow_without_me: bool = False) -> Outcome:
         """End a study as a data owner or its proposer.
@@ -305,7 +306,19 @@ class Studies:
                 return _without_consent(outcome)
             return await self._allow_without(details)
         id_ = await self._session.find("study", study)
-        return await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
+        outcome = await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
+        return await self._noting_active_version(id_.hex(), outcome)
+
+    async def _noting_active_version(self, ended: str, outcome: Outcome) -> Outcome:
+        """Say if the version that an ended amendment would have replaced still answers queries."""
+        version = await self.get(ended) if outcome.final else None
+        while version is not None and version["amends"] is not None:
+            version = await self.get(version["amends"])
+            if version["state"] == "active" and self._session.settings.org in version["owners"]:
+                id_ = version["id"][:8]
+                note = f"The earlier version {id_} is still active. To end it too, run: lepton study withdraw {id_}"
+                return replace(outcome, notes=(*outcome.notes, note))
+        return outcome
 
     async def _require_consent_possible(self, study: Study) -> None:
         if self._session.settings.org not in study["owners"]:

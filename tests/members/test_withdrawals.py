@@ -5,7 +5,11 @@ import hashlib
 import json
 import shutil
 
+import pytest
+
+from node.api import Member
 from node.app.daemon.job_files import JobFileRequest
+from node.app.folder.settings import Settings, write_settings
 from node.app.folder.web_users import WebUsers
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
@@ -35,6 +39,31 @@ async def test_a_withdrawal_also_ends_an_amendment_that_this_member_has_approved
         await bench.submit(M2, "studies", "withdraw", studies.Withdraw(study, ""))
 
         await bench.cluster.until(lambda: studies.study(state(bench.cluster, "studies"), amendment).ended_by == M2)
+
+
+async def test_withdrawing_from_another_members_amendment_also_ends_the_active_version():
+    async with study_cluster(2, analyst=False) as bench:
+        study = await bench.start()
+        amendment = await bench.propose(amends=study)
+
+        async with client(bench.cluster[M2]) as member:
+            outcome = await member.studies.withdraw(amendment.hex())
+
+            assert (await member.studies.get(study.hex()))["state"] == "withdrawn"
+        assert "still active" not in " ".join(outcome.notes)
+
+
+@pytest.mark.parametrize(("org", "method"), [(M2, "refuse"), (M1, "withdraw")])
+async def test_ending_only_an_amendment_names_the_version_that_stays_active(org, method):
+    async with study_cluster(2, analyst=False) as bench:
+        study = await bench.start()
+        amendment = await bench.propose(amends=study)
+
+        async with client(bench.cluster[org]) as member:
+            outcome = await getattr(member.studies, method)(amendment.hex(), "Too many columns.")
+
+            assert (await member.studies.get(study.hex()))["state"] == "active"
+        assert outcome.notes[-1].endswith(f"lepton study withdraw {study.hex()[:8]}")
 
 
 async def test_a_pending_refusal_leaves_a_query_that_has_started():
@@ -143,3 +172,23 @@ async def test_a_pending_withdrawal_of_a_job_ends_downloads_of_its_files():
         await cluster[M2].up.backend.submit("training", "withdraw", encode(training.Withdraw(job)), None)
 
         assert why_not(M1, request) == "the job was withdrawn"
+
+
+async def test_a_stopped_member_warns_of_a_withdrawal_that_matches_nothing():
+    async with study_cluster(2, analyst=False) as bench:
+        study, folder = await bench.start(), bench.cluster[M2].folder
+        write_settings(folder.root, Settings(org=M2, listen=bench.cluster[M2].listen))
+        await bench.cluster.kill(M2)
+
+        async with Member(folder.root) as member:
+            mistyped = await member.sharing.unauthorize("rwos", "m1")
+            correct = await member.studies.withdraw(study.hex())
+            for path in folder.root.glob("ledger.sqlite*"):
+                path.rename(path.with_name(f"lost-{path.name}"))
+            folder.genesis.touch()
+            after_restore = await member.requests.revoke("ab" * 32, "The study is over.")
+
+        assert "check the names and ids" in mistyped.notes[0]
+        assert "is in force at this member" in correct.notes[0]
+        assert after_restore.code == "pending"
+        assert len(WithdrawalFiles(folder).names()) == 3

@@ -43,7 +43,7 @@ _KINDS: Final = {
     ("replicas", "release"): _Kind("release of the replica of {data} at {holder}", "Its holder still stores it."),
     ("resources", "release"): _Kind("release of lease {lease}"),
     ("sharing", "unauthorize"): _Kind("revocation of {recipient}'s access to {data}", _REPLICAS),
-    ("studies", "refuse"): _Kind("refusal of study {study}"),
+    ("studies", "refuse"): _Kind("refusal of study {study}", "A version that it amends stays active."),
     ("studies", "withdraw"): _Kind("withdrawal from study {study}", _SUMS),
     ("tasks", "stop"): _Kind("stop of task {task}", "The others still run the items whose inputs they have."),
     ("training", "leave"): _Kind("withdrawal from job {job}", _ROUND),
@@ -69,9 +69,14 @@ class Withdrawal:
         short = {name: value.hex()[:8] if isinstance(value, bytes) else value for name, value in fields.items()}
         return _KINDS[self.contract, self.method].title.format(**short)
 
-    @property
-    def pending_notes(self) -> tuple[str, ...]:
+    def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""
+        if not has_effect:
+            warning = (
+                f"WARNING: this member's copy of the ledger has nothing that the {self.title} takes back, so check "
+                "the names and ids. It is stored anyway, in case that copy is out of date."
+            )
+            return (warning,)
         note = (
             f"The {self.title} is in force at this member, but not on the ledger yet. The daemon submits it until it "
             "is, also after a restart, and `lepton status` lists it until then."

@@ -76,6 +76,7 @@ class Withdrawals(Capability):
             if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
                 return outcome
             wait_s = None
+        notes = withdrawal.pending_notes(has_effect=self._pending.has_effect(withdrawal))
         try:
             # Not in a thread: nothing may be sent between the operator's call and this write.
             self._files.add(withdrawal)
@@ -88,7 +89,7 @@ class Withdrawals(Capability):
         left_s = wait_s or 0.0
         while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self._has_quorum():
             left_s -= QUORUM_WAIT_S
-        return delivery.outcome or Outcome(delivery.transaction, False, 0, False, PENDING, "", withdrawal.pending_notes)
+        return delivery.outcome or Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)
 
     async def run(self) -> None:
         self._deliveries.clear()

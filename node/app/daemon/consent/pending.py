@@ -71,6 +71,10 @@ class PendingState:
         """Whether the committed state would accept the call."""
         return self._apply(Overlay(self.committed), withdrawal)
 
+    def has_effect(self, withdrawal: Withdrawal) -> bool:
+        """Whether the committed state has anything that the call takes back."""
+        return any(map(self.is_valid, (withdrawal, *self.follow_ups(withdrawal))))
+
     def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
         """Whether the call stops an exact job. That needs one more sum, and repeating it would discard the model."""
         if (withdrawal.contract, withdrawal.method) != ("training", "stop"):
@@ -98,13 +102,21 @@ class PendingState:
                 yield Withdrawal("access", "refuse", encode(access.Refuse(call.request, why)))
                 yield Withdrawal("access", "revoke", encode(access.Revoke(call.request, why)))
             case "studies", "refuse" | "withdraw":
-                for id_ in self._approved_versions(call.study):
+                for id_ in self._approved_versions(call.study, is_refusal=withdrawal.method == "refuse"):
                     yield Withdrawal("studies", "withdraw", encode(studies.Withdraw(id_, why)))
 
-    def _approved_versions(self, id_: Digest) -> Iterator[Digest]:
-        """The versions of a study that this member has approved: all of them, or only a proposal's own amendments."""
+    def _approved_versions(self, id_: Digest, *, is_refusal: bool) -> Iterator[Digest]:
+        """The versions of a study that this member has approved.
+
+        Refusing a proposal or withdrawing one's own ends only its amendments, not the version that it would replace.
+        """
         own = studies.studies_of(view(self.committed, studies.CONTRACT), self._org)
-        origins = {study.origin for study in own if study.id == id_ and len(study.approvals) == len(study.terms.owners)}
+        origins = {
+            study.origin
+            for study in own
+            if study.id == id_
+            and (len(study.approvals) == len(study.terms.owners) or not (is_refusal or study.proposer == self._org))
+        }
         family = {id_}
         for study in reversed(own):
             if study.id in family or study.terms.amends in family or study.origin in origins:
