@@ -1,11 +1,13 @@
 """A training script is confined like any program."""
 
 import json
+import os
 
 import pytest
 
 from node.app.formats.jobfile import read_proposal
 from node.app.jobs.script import draft_script
+from node.base.machine import memory_file, seal_memory_file
 from node.base.types import OrgId
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.one_shot import try_program
@@ -33,11 +35,23 @@ def folder(tmp_path_factory):
     return folder
 
 
-def try_script(folder, lines, **config):
+def try_script(folder, lines, data="rows", **config):
     recipe = json.loads(read_proposal(folder / "job.toml", count=1, protocol=3).terms.recipe)
     recipe["model"]["config"] |= config
     learner = ProcessLearner(OrgId("a"), files=ExtraFiles([folder]), output=lambda _job, new: lines.extend(new))
-    try_program(learner, json.dumps(recipe).encode(), folder / "rows", 2, lambda _round: None)
+    try_program(learner, json.dumps(recipe).encode(), folder / data, 2, lambda _round: None)
+
+
+def test_it_reads_vault_data(folder):
+    descriptor, lines = memory_file("rows"), []
+    try:
+        os.write(descriptor, b"20")
+        seal_memory_file(descriptor)
+        (folder / "sealed").symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+        with pytest.raises(LearnerError, match="ended in round 2"):
+            try_script(folder, lines, "sealed")
+    finally:
+        os.close(descriptor)
 
 
 def test_it_sees_only_its_inputs_and_must_not_leave_its_loop(folder):

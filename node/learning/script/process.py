@@ -45,6 +45,8 @@ class ScriptProcess:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd=cwd,
+            # In the sandbox, vault data is an inherited descriptor. The daemon's pipes are not inheritable.
+            close_fds=False,
             env={**environment, **OFFLINE_ENVIRONMENT, DATA_VARIABLE: data},
         )
         self._requests, self._replies = cast(BinaryIO, self._process.stdin), cast(BinaryIO, self._process.stdout)
