@@ -84,6 +84,8 @@ def show_audit(report: dict[str, Any]) -> None:
     # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
     uses = [use for use in report["access"] if report["org"] or use["data"] == report["data"]]
     print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
+    if any(use["fetched"] for use in uses):
+        print_text("A fetch is recorded when it starts, even if nothing was then delivered.")
     print_table(
         f"Transactions: {subject}",
         ["time (UTC)", "block", "sender", "call", "details", "outcome"],
