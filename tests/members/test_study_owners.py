@@ -8,9 +8,9 @@ from typer.testing import CliRunner
 from node.api import InvalidArgument
 from node.cli.main import lepton
 from node.ledger.contracts import studies
-from node.operator import OperatorRefusal
+from node.operator import DaemonRefused, OperatorRefusal
 from tests.members.test_web import dashboard
-from tests.tools.sharing import client
+from tests.tools.sharing import client, use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 pytestmark = pytest.mark.slow
@@ -40,6 +40,21 @@ async def test_a_new_study_cannot_use_the_same_table_without_an_owner_until_it_c
         await net.approve("m1", "copy.csv")
 
         assert (await net.run())["result"]["rows"] == 60
+
+
+async def test_a_table_from_outside_the_folder_is_recognized_after_a_new_export(tmp_path):
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"], say=print) as owner:
+        use_held_keys(owner, net.cluster["m1"])
+        header, *rows = (net.cluster["m1"].folder.root / "rows.csv").read_text().splitlines()
+        export = tmp_path / "export.csv"
+        export.write_text("\n".join([header, *rows]))
+        await owner.studies.approve((await net.propose()).hex(), data=export)
+        await net.approve("m2")
+        await net.run()
+        export.write_text("\n".join([header, *reversed(rows)]))
+
+        with pytest.raises(DaemonRefused, match=EXPOSED):
+            await owner.studies.approve((await net.propose(owners=("m1",))).hex(), data=export)
 
 
 async def test_consent_at_approval_is_explained_and_covers_amendments():

@@ -82,6 +82,11 @@ def needs_vault(folder: Path, data: str) -> bool:
     return local.is_file() and _fits_vault(local) and not local.resolve().is_relative_to(folder.resolve())
 
 
+def without_fingerprint(name: str) -> str:
+    """The name of an imported file or data set without the part that changes with its content."""
+    return re.sub(r"-[0-9a-f]{12}(?=(\.[^/]*)?$)", "", name)
+
+
 def _fits_vault(file: Path) -> bool:
     has_valid_name = file.suffix.lower() in KINDS and not file.name.startswith(".")
     return has_valid_name and 0 < file.stat().st_size <= OPEN_BYTES_MAX and sys.platform == "linux"

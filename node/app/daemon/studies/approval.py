@@ -27,6 +27,7 @@ from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.data_import import without_fingerprint
 from node.app.folder.formats import raise_folder_format
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
@@ -171,7 +172,8 @@ class StudyApprovals:
         if options.data or options.data_set:
             # The other options describe the earlier table, and may not fit another.
             chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
-            if last is not None and chosen.name == await asyncio.to_thread(self._table_name, versions[0]):
+            table = None if last is None else await asyncio.to_thread(self._table_name, versions[0])
+            if without_fingerprint(chosen.name) == table:
                 chosen = replace(chosen, choices=merged(carried, added), read_as=read_as)
         elif last is None:
             raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
@@ -208,7 +210,7 @@ class StudyApprovals:
         if approval is None:
             return None
         selection = read_selection(self._folder.approvals, version.id, approval.data)
-        return None if selection is None else _name_of(selection)
+        return None if selection is None else without_fingerprint(_name_of(selection))
 
     def _stored(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
         """Naming the data again is the remedy for a lost record. Blocking."""

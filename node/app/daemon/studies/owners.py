@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from node.analytics.errors import AnalyticsError
 from node.app.folder.approved_data import read_selection
 from node.app.folder.commitments import FileCommitment
+from node.app.folder.data_import import without_fingerprint
 from node.app.folder.study_records import StudyRecords
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -72,7 +73,9 @@ class OwnerConsent:
     def _uses(self, study: StudyView, table: Table | None) -> bool:
         """Whether the study has this table. Without a record of either, it may have."""
         own = self._table(study)
-        return own is None or table is None or not set(own).isdisjoint(table)
+        if own is None or table is None:
+            return True
+        return without_fingerprint(own[0]) == without_fingerprint(table[0]) or own[1] == table[1]
 
     def _table(self, study: StudyView) -> Table | None:
         if (approval := study.approval_of(self.org)) is None:
