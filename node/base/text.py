@@ -1,4 +1,4 @@
-"""Decides which characters may appear in the column names and categories that members show to each other."""
+"""Decides which characters may appear in the texts, column names and categories that members show to each other."""
 
 import re
 import unicodedata
@@ -15,6 +15,18 @@ _TAGGED_FLAGS: Final = re.compile(
     )
 )
 """The only recommended emoji with tag characters (UTS #51). Other tags would carry invisible text."""
+# Regular expressions, because a loop over characters takes a hundred times as long: two seconds for a block of schemas.
+_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+_UNSAFE_IN_LINES = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+
+
+def is_text(text: str, characters_max: int, *, lines: bool = False) -> bool:
+    """Whether a text has at most `characters_max` characters and can be displayed safely.
+
+    It may contain no control characters, and none that change the writing direction. `lines` allows line breaks. The
+    ranges are written out, because `str.isprintable` depends on the version of Python.
+    """
+    return len(text) <= characters_max and (_UNSAFE_IN_LINES if lines else _UNSAFE).search(text) is None
 
 
 def unsafe_character(text: str) -> str | None:

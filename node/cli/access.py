@@ -8,7 +8,9 @@ import typer
 
 from node.api.requests import grant_effect
 from node.api.shapes import DataGrant, ListedDataSet, Request
-from node.cli.common import Json, Yes, call_member, console, print_json, print_table, print_truncation_hint, publish
+from node.cli.basics import Json, Yes, console, print_json, print_table
+from node.cli.common import call_member, publish
+from node.cli.daemon import print_truncation_hint
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
 PURPOSE_SHOWN = 24

@@ -6,17 +6,9 @@ from typing import Annotated
 import typer
 
 from node.api.agreements import agreement_rows
-from node.cli.common import (
-    CommandError,
-    Json,
-    Yes,
-    call_member,
-    console,
-    print_json,
-    print_table,
-    print_truncation_hint,
-    publish,
-)
+from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table
+from node.cli.common import call_member, publish
+from node.cli.daemon import print_truncation_hint
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
 
 commands = typer.Typer(

@@ -13,7 +13,8 @@ from node.app.admin import backup
 from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.app.folder.settings import Folder
-from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_text
+from node.cli.common import call_member
 from node.edge.storage import SqliteReader, StoreError, read_genesis
 from node.ledger.stored import Verified
 

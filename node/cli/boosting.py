@@ -6,7 +6,7 @@ from typing import Final
 from node.api.shapes import Boosting, Job
 from node.app.common.units import counted
 from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_losses, round_count
-from node.cli.common import print_table
+from node.cli.basics import print_table
 from node.cli.metrics import local_metric_rows, number
 
 LINES_MAX: Final = 20

@@ -11,7 +11,8 @@ from node.api.ledger import BlockSummary
 from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.cli import backup
-from node.cli.common import INTEGER_MAX, Json, call_member, console, print_json, print_table, print_text
+from node.cli.basics import INTEGER_MAX, Json, console, print_json, print_table, print_text
+from node.cli.common import call_member
 
 commands = typer.Typer(
     no_args_is_help=True,

@@ -12,18 +12,9 @@ from node.api.contracts import FailedCases, InvalidContract, Tested
 from node.app.common.timestamps import iso
 from node.app.common.units import counted
 from node.base.types import is_data_name
-from node.cli.common import (
-    INTEGER_MAX,
-    CommandError,
-    Json,
-    Yes,
-    call_member,
-    print_json,
-    print_table,
-    print_text,
-    print_truncation_hint,
-    publish,
-)
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text
+from node.cli.common import call_member, publish
+from node.cli.daemon import print_truncation_hint
 from node.ledger.contracts.rules import VARIABLES
 
 if TYPE_CHECKING:

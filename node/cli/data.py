@@ -13,20 +13,19 @@ from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
 from node.app.common.units import counted
 from node.cli import access, table, transfer
-from node.cli.common import (
+from node.cli.basics import (
     INTEGER_MAX,
     CommandError,
     Json,
     Yes,
-    call_member,
     console,
     print_json,
     print_note,
     print_table,
     print_text,
-    print_truncation_hint,
-    report,
 )
+from node.cli.common import call_member, report
+from node.cli.daemon import print_truncation_hint
 from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads

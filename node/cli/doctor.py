@@ -12,10 +12,15 @@ from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
 from node.app.folder.settings import SettingsError
-from node.cli.common import CommandError, Json, console, print_json, sanitize
+from node.cli.basics import CommandError, Json, console, print_json, sanitize
 
 CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}
+
+
+def add_to(lepton: typer.Typer) -> None:
+    """Register the command."""
+    lepton.command()(doctor)
 
 
 def doctor(

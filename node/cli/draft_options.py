@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 
 # A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
 READ_AS_HELP = (

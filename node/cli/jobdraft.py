@@ -11,7 +11,8 @@ import typer
 from node.api import Member
 from node.app.jobs.draft_program import require_replaceable
 from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
-from node.cli.common import CommandError, MemberFolder, call_member, console, print_note, print_table, write_out
+from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
+from node.cli.common import call_member
 from node.cli.draft_options import (
     ExtraFiles,
     Missing,

@@ -4,7 +4,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import INTEGER_MAX, Json, call_member, print_json, print_note
+from node.cli.basics import INTEGER_MAX, Json, print_json, print_note
+from node.cli.common import call_member
 
 
 def logs(

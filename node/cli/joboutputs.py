@@ -6,7 +6,8 @@ import typer
 
 from node.api.shapes import Outputs
 from node.app.common.units import counted
-from node.cli.common import Json, call_member, print_json, print_note, print_table
+from node.cli.basics import Json, print_json, print_note, print_table
+from node.cli.common import call_member
 
 FILES_SHOWN_MAX = 200
 

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from node.api.shapes import Job, JobSummary, Status
 from node.app.common.units import counted
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.operator.shapes import Job, JobSummary, Status
 
 UPGRADE_ADVICE = (
     "After a protocol upgrade, two of three participants can continue without the third. "
@@ -83,6 +83,11 @@ def failing(job: JobSummary) -> str:
         retries if is_failing(job) else "",
     )
     return " ".join(filter(None, parts))
+
+
+def missing_approvals(job: Job) -> list[str]:
+    """The participants that have not approved the job."""
+    return [org for org in job["participants"] if org not in job["approved"]]
 
 
 def start_advice(job: JobSummary) -> str:

@@ -16,7 +16,8 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.formats.invites import DAYS_MAX, code_of
 from node.base.codec import encode
 from node.base.types import Card
-from node.cli.common import Json, call_member, print_json, print_note, print_table, print_text, sanitize
+from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
+from node.cli.common import call_member
 from node.edge.storage import read_card, readable_card
 from node.edge.transport import Router, show_card
 

@@ -14,13 +14,9 @@ from node.app.admin.key_rotation import NextCard
 from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Settings, read_settings
+from node.cli.basics import CommandError, Json, print_json, print_table, print_text
 from node.cli.common import (
-    CommandError,
-    Json,
     call_member,
-    print_json,
-    print_table,
-    print_text,
     prompt_new_passphrase,
     prompt_old_passphrase,
     prompt_passphrase,

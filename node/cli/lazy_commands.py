@@ -1,42 +1,83 @@
-"""The top-level command group. It imports each command on first use, because importing all takes a second."""
+"""Command groups that import each command on first use, because importing all takes a second."""
 
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from copy import copy
 from functools import partial
 from importlib import import_module
+from types import ModuleType
 from typing import Any, Final
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 from typer.main import get_group
 
+from node.base.collector import permanent_imports
 from node.base.output_links import require_no_output_link
-from node.cli.common import INTEGER_MAX
+from node.cli.basics import INTEGER_MAX
 
 MARKUP: Final = "markdown"
 """The markup language of the help texts."""
 
 HELP_OPTIONS: Final = ["-h", "--help"]
 
-_PANELS: dict[str, dict[str, str | None]] = {
-    "Get started": {"spawn": "spawn", "init": "member", "network": None, "run": "member"},
-    "Train and compute": {"job": None, "model": None, "program": None, "task": None, "resource": None},
-    "Statistics": {"study": None, "stats": None},
-    "Share data": {"data": None, "schema": None, "agreement": None, "contract": None, "privacy": None},
-    "Monitor": {"status": "status", "doctor": "status", "web": "web"},
-    "Audit": {"audit": "audit", "prove": "proof", "verify": "proof"},
-    "Administer": {"card": "member", "keys": None, "chain": None, "halt-at": "recovery", "recover": "recovery"},
+_PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
+    "Get started": {
+        "spawn": ("spawn", "Run a federated learning demo on this machine."),
+        "init": ("member", "Create a member's folder with new keys and settings."),
+        "network": (None, "Found or join a network, and vote on its membership."),
+        "run": ("member", "Run this member's daemon until Ctrl-C or SIGTERM."),
+    },
+    "Train and compute": {
+        "job": (None, "Propose, approve and monitor federated training jobs."),
+        "model": (None, "Run, evaluate, fine-tune and export trained models."),
+        "program": (None, "Write, review and allow custom PyTorch and task programs."),
+        "task": (None, "Run a program over many items on the members' machines."),
+        "resource": (None, "Offer compute and storage to other members, or lease theirs."),
+    },
+    "Statistics": {
+        "study": (None, "Agree on a statistical analysis plan."),
+        "stats": (None, "Run federated statistics: cohort tables, regressions and survival curves."),
+    },
+    "Share data": {
+        "data": (None, "Store data sets in an encrypted vault and control access."),
+        "schema": (None, "Define and publish table schemas."),
+        "agreement": (None, "Draft and sign data use agreements."),
+        "contract": (None, "Write rules that decide data access requests automatically."),
+        "privacy": (None, "Limit what training may reveal about your data."),
+    },
+    "Monitor": {
+        "status": ("status", "Show the ledger height, peers and training progress."),
+        "doctor": ("doctor", "Diagnose problems and suggest fixes."),
+        "web": ("web", "Print a login link for this member's web dashboard."),
+    },
+    "Audit": {
+        "audit": ("audit", "Report who accessed which data, when and why."),
+        "prove": ("proof", "Create a Merkle proof of a transaction or a state value."),
+        "verify": ("proof", "Verify a proof, an audit, a model card or a statistical result offline."),
+    },
+    "Administer": {
+        "card": ("member", "Show this member's card: its public keys and addresses."),
+        "keys": (None, "Manage this member's keys, addresses and passphrase."),
+        "chain": (None, "Inspect, verify and back up this member's copy of the ledger."),
+        "halt-at": ("recovery", "Pause this member at a block height, for an upgrade."),
+        "recover": ("recovery", "Force a member that lost its vote log to resume voting."),
+    },
 }
-"""The help panels, with the module whose `add_to` registers each command. None: a group with a module of its name."""
+"""The help panels. Each command has the module whose `add_to` registers it (None: a group with a module of its name),
+and the first paragraph of its help, which is repeated here so that `lepton --help` imports no command."""
 
 _PANEL_OF = {name: panel for panel, commands in _PANELS.items() for name in commands}
 
 
-class LazyGroup(TyperGroup):
-    """A group that imports commands on demand. Only its help and shell completion need all of them."""
+class _LazyGroup(TyperGroup):
+    """A group that calls `load` with a command's name when it first needs that command."""
 
-    def __init__(self, **attributes: Any) -> None:
+    def __init__(self, names: Iterable[str], load: Callable[[str], Any], **attributes: Any) -> None:
         super().__init__(**attributes)
-        unloaded: dict[str, Any] = dict.fromkeys(_PANEL_OF)
+        unloaded: dict[str, Any] = dict.fromkeys(names)
         self.commands = unloaded
+        self._load = load
 
     def list_commands(self, ctx: Any) -> list[str]:
         return list(self.commands)
@@ -44,8 +85,16 @@ class LazyGroup(TyperGroup):
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         """Import and return a command, or None if it does not exist."""
         if cmd_name in self.commands and self.commands[cmd_name] is None:
-            self.commands[cmd_name] = _load(cmd_name)
+            self.commands[cmd_name] = self._load(cmd_name)
+            _tidy_help(self.commands[cmd_name])
         return self.commands.get(cmd_name)
+
+
+class RootGroup(_LazyGroup):
+    """The top-level group. Only shell completion imports all of its commands."""
+
+    def __init__(self, **attributes: Any) -> None:
+        super().__init__(_PANEL_OF, _load_top_level, **attributes)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Reject a link in an output folder in any argument, so that no command has to remember to."""
@@ -56,20 +105,49 @@ class LazyGroup(TyperGroup):
     def format_help(self, ctx: Any, formatter: Any) -> None:
         # Not in `__init__`: Typer adds the completion options afterwards.
         _tidy_help(self)
-        super().format_help(ctx, formatter)
+        listing = copy(self)
+        listing.commands = {
+            name: TyperCommand(name, help=summary, rich_help_panel=panel)
+            for panel, commands in _PANELS.items()
+            for name, (_, summary) in commands.items()
+        }
+        TyperGroup.format_help(listing, ctx, formatter)
 
 
-def _load(name: str) -> Any:
+def lazy_group(help: str, functions: Mapping[str, str]) -> typer.Typer:
+    """Create a group from its commands' names and their functions, each as `module.function` in this package."""
+
+    def load(name: str) -> Any:
+        module, _, function = functions[name].partition(".")
+        app = typer.Typer(rich_markup_mode=MARKUP)
+        app.command(name)(getattr(_import(module), function))
+        return get_group(app).commands[name]
+
+    class Group(_LazyGroup):
+        def __init__(self, **attributes: Any) -> None:
+            super().__init__(functions, load, **attributes)
+
+    return typer.Typer(cls=Group, no_args_is_help=True, help=help)
+
+
+def _load_top_level(name: str) -> Any:
     panel = _PANEL_OF[name]
-    app, module = typer.Typer(rich_markup_mode=MARKUP), _PANELS[panel][name]
+    app, module = typer.Typer(rich_markup_mode=MARKUP), _PANELS[panel][name][0]
     if module is None:
-        app.add_typer(import_module(f"node.cli.{name}").commands, name=name)
+        app.add_typer(_import(name).commands, name=name)
     else:
-        import_module(f"node.cli.{module}").add_to(app)
+        _import(module).add_to(app)
     command: Any = get_group(app).commands[name]
     command.rich_help_panel = panel
-    _tidy_help(command)
     return command
+
+
+def _import(module: str) -> ModuleType:
+    name = f"node.cli.{module}"
+    if name not in sys.modules:
+        with permanent_imports():
+            import_module(name)
+    return sys.modules[name]
 
 
 def _tidy_help(command: Any) -> None:

@@ -11,13 +11,13 @@ import typer
 
 import node
 from node.base.errors import EXPLAINED
-from node.cli.common import MemberFolder, json_printed, print_json, sanitize
-from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, LazyGroup
+from node.cli.basics import MemberFolder, json_printed, print_json, sanitize
+from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
 
 lepton = typer.Typer(
     name="lepton",
-    cls=LazyGroup,
+    cls=RootGroup,
     no_args_is_help=True,
     rich_markup_mode=MARKUP,
     pretty_exceptions_enable=False,

@@ -9,14 +9,8 @@ from node.app.daemon.reaper import fork_if_init
 from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
-from node.cli.common import (
-    Json,
-    print_json,
-    print_table,
-    print_text,
-    prompt_new_passphrase,
-    prompt_passphrase,
-)
+from node.cli.basics import Json, print_json, print_table, print_text
+from node.cli.common import prompt_new_passphrase, prompt_passphrase
 from node.edge.storage import read_card, readable_card
 
 

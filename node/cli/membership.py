@@ -11,17 +11,8 @@ from node.api import Member, NotAccepted
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
 from node.app.folder.settings import Folder
-from node.cli.common import (
-    INTEGER_MAX,
-    CommandError,
-    Json,
-    call_member,
-    print_json,
-    print_table,
-    print_text,
-    publish,
-    report,
-)
+from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_table, print_text
+from node.cli.common import call_member, publish, report
 from node.cli.join import send_card
 from node.edge.storage import read_card, readable_card
 from node.ledger import protocol

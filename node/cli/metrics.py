@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.app.jobs.progress import pooled_losses, round_count
-from node.cli.common import console, print_table
+from node.cli.basics import console, print_table
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 

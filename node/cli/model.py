@@ -14,17 +14,9 @@ from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.common.units import counted
 from node.app.jobs.progress import loss_name
-from node.cli.common import (
-    Json,
-    call_member,
-    console,
-    print_json,
-    print_note,
-    print_table,
-    print_truncation_hint,
-    sanitize,
-    write_out,
-)
+from node.cli.basics import Json, console, print_json, print_note, print_table, sanitize, write_out
+from node.cli.common import call_member
+from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.metrics import number

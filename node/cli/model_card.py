@@ -8,16 +8,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import (
-    CommandError,
-    call_member,
-    print_json,
-    print_note,
-    print_table,
-    print_text,
-    sanitize,
-    write_out,
-)
+from node.cli.basics import CommandError, print_json, print_note, print_table, print_text, sanitize, write_out
+from node.cli.common import call_member
 
 
 def card(

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 
 ModelFile = Annotated[
     Path | None, typer.Option("--model", help="A safetensors file to use instead of a job. Needs no daemon.")

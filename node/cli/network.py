@@ -13,17 +13,8 @@ from node.app.folder.creation import draft_network, install_network, keep_peers,
 from node.app.folder.settings import Folder
 from node.base.types import Parameters, chain_id
 from node.cli import join, membership
-from node.cli.common import (
-    INTEGER_MAX,
-    CommandError,
-    Json,
-    call_member,
-    print_json,
-    print_table,
-    print_text,
-    prompt_passphrase,
-    sanitize,
-)
+from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_table, print_text, sanitize
+from node.cli.common import call_member, prompt_passphrase
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 
 commands = typer.Typer(no_args_is_help=True, help="Found or join a network, and vote on its membership.")

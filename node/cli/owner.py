@@ -16,7 +16,7 @@ import typer
 
 import node
 from node.app.folder.settings import Folder
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 from node.operator import whose
 
 

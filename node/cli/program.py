@@ -11,7 +11,8 @@ from node.api.job_files import describe_downloads
 from node.api.programs import ROUNDS, functions_in
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
-from node.cli.common import CommandError, Json, call_member, console, print_json, print_table, sanitize, write_out
+from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, write_out
+from node.cli.common import call_member
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import print_notes
 from node.learning.program.catalog import builtin_programs, is_builtin

@@ -15,7 +15,7 @@ from rich.progress import (
 from rich.text import Text
 
 from node.app.common.terminal import text_column
-from node.cli.common import console
+from node.cli.basics import console
 
 
 class _Speed(TransferSpeedColumn):

@@ -4,7 +4,8 @@ from typing import Annotated
 
 import typer
 
-from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, print_json, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_text
+from node.cli.common import call_member
 
 
 def add_to(lepton: typer.Typer) -> None:

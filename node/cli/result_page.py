@@ -4,7 +4,7 @@ import dataclasses
 from pathlib import Path
 from typing import Final
 
-from node.cli.common import print_json, print_table, print_text, sanitize
+from node.cli.basics import print_json, print_table, print_text, sanitize
 from node.cli.model_card import is_html
 
 HEAD_BYTES: Final = 1 << 16

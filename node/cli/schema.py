@@ -7,19 +7,9 @@ from typing import Annotated, Any
 import typer
 
 from node.app.formats.schemafile import RARE_ROWS, rare_categories, read_schema_file
-from node.cli.common import (
-    CommandError,
-    Json,
-    Yes,
-    call_member,
-    console,
-    print_json,
-    print_table,
-    print_truncation_hint,
-    publish,
-    sanitize,
-    write_out,
-)
+from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
+from node.cli.common import call_member, publish
+from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar
 from node.ledger.contracts.schemas import SchemaColumn

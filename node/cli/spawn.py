@@ -4,7 +4,7 @@ from pathlib import Path
 
 import typer
 
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 from node.cli.draft_options import (
     ExtraFiles,
     ModelName,

@@ -8,17 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from node.api import Member, QueryBlocked, QueryFailed
-from node.cli.common import (
-    CommandError,
-    Json,
-    call_member,
-    console,
-    print_json,
-    print_note,
-    print_text,
-    publish,
-    sanitize,
-)
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_text, sanitize
+from node.cli.common import call_member, publish
 from node.cli.draft_options import ReadAs
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""`lepton status`. Also registers `lepton doctor`: only these two commands import the diagnostics."""
+"""`lepton status`: show the ledger height, peers and training progress."""
 
 import time
 
@@ -10,23 +10,15 @@ from node.app.admin.doctor import daemon_info
 from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
 from node.app.jobs.progress import pooled_losses
-from node.cli.common import (
-    Json,
-    call_member,
-    console,
-    print_json,
-    print_table,
-    progress_lines,
-    sanitize,
-)
-from node.cli.doctor import doctor, peers_table
+from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
+from node.cli.common import call_member
+from node.cli.doctor import peers_table
 from node.cli.jobstatus import NOT_AN_OUTAGE
 
 
 def add_to(lepton: typer.Typer) -> None:
-    """Register the commands."""
-    for command in (status, doctor):
-        lepton.command()(command)
+    """Register the command."""
+    lepton.command()(status)
 
 
 def status(context: typer.Context, json: Json = False) -> None:

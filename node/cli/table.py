@@ -10,7 +10,8 @@ import typer
 from node.api.converting import NotConverted
 from node.api.tables import Checked
 from node.app.common.units import counted
-from node.cli.common import INTEGER_MAX, CommandError, Json, call_member, console, print_json, print_note, print_table
+from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_note, print_table
+from node.cli.common import call_member
 from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar
 

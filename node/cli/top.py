@@ -7,7 +7,8 @@ import typer
 from rich.live import Live
 from rich.table import Table
 
-from node.cli.common import Json, call_member, console, print_json, sanitize
+from node.cli.basics import Json, console, print_json, sanitize
+from node.cli.common import call_member
 from node.operator import OperatorError
 
 POLL_INTERVAL_S = 1.0

@@ -11,7 +11,8 @@ from node.api import Member
 from node.api.shapes import Arrival
 from node.app.common.terminal import text_column
 from node.app.common.units import counted
-from node.cli.common import INTEGER_MAX, CommandError, Json, Yes, call_member, console, print_json, print_table, publish
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, console, print_json, print_table
+from node.cli.common import call_member, publish
 
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 Version = Annotated[

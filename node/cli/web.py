@@ -9,7 +9,8 @@ from node.app.common.units import counted
 from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.web_users import DAY_S, WebUsers
-from node.cli.common import CommandError, Json, call_member, console, print_json, print_note, print_table, print_text
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text
+from node.cli.common import call_member
 
 DAYS = 7
 

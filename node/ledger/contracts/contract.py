@@ -7,7 +7,6 @@ Contracts must be deterministic, because every member executes them. They use on
 the block time instead of a clock, and iterate in key order.
 """
 
-import re
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -16,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from node.base.codec import decode, encode
 from node.base.ports import Verifier, Writes
+from node.base.text import is_text as is_text
 from node.base.types import Digest, Event, Height, MemberSet, OrgId, Parameters
 from node.ledger import protocol
 from node.ledger.errors import Unacceptable
@@ -305,24 +305,10 @@ class Context(WritableView):
         self._events.append(Event(self._contract, name, body))
 
 
-def is_text(text: str, characters_max: int, *, lines: bool = False) -> bool:
-    """Whether a text has at most `characters_max` characters and can be displayed safely.
-
-    It may contain no control characters, and none that change the writing direction. `lines` allows line breaks. The
-    ranges are written out, because `str.isprintable` depends on the version of Python.
-    """
-    return len(text) <= characters_max and (_UNSAFE_IN_LINES if lines else _UNSAFE).search(text) is None
-
-
 def require_reason(why: str) -> None:
     """Refuse, as `bad-reason`, a reason that is too long or cannot be displayed in one line. It may be empty."""
     if not is_text(why, WHY_CHARACTERS_MAX):
         raise Rejected("bad-reason", f"Give the reason in one line of at most {WHY_CHARACTERS_MAX} characters.")
-
-
-# Regular expressions, because a loop over characters takes a hundred times as long: two seconds for a block of schemas.
-_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-_UNSAFE_IN_LINES = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 def view(reader: Readable, contract: str) -> View:

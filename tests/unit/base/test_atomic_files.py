@@ -9,7 +9,7 @@ import pyarrow
 import pytest
 
 from node.base.atomic_files import atomic_write
-from node.cli.common import write_out
+from node.cli.basics import write_out
 from node.tables import open_writer
 
 

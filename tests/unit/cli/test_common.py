@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.common import print_table, write_out
+from node.cli.basics import print_table, write_out
 
 
 def test_others_words_in_a_table_are_neither_markup_nor_orders_to_the_terminal(
@@ -56,7 +56,8 @@ def test_what_is_no_file_is_written_to_and_stays(tmp_path: Path) -> None:
 
 def test_a_passphrase_is_not_asked_for_on_standard_output_and_where_nobody_answers_a_file_is_named():
     asked = (
-        "from node.cli.common import CommandError, prompt_passphrase\n"
+        "from node.cli.common import prompt_passphrase\n"
+        "from node.cli.basics import CommandError\n"
         "try:\n    prompt_passphrase()\nexcept CommandError as error:\n    raise SystemExit(str(error)) from None"
     )
 

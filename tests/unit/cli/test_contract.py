@@ -8,7 +8,7 @@ from typer.testing import CliRunner, Result
 
 from node.api.contracts import InvalidContract
 from node.app.formats.rules.errors import RulesFileError
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 from node.cli.main import lepton
 
 

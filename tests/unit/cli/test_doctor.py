@@ -1,7 +1,7 @@
 """The doctor's tables."""
 
 from node.app.admin.doctor.snapshot import DaemonInfo, PeerInfo
-from node.cli.common import console
+from node.cli.basics import console
 from node.cli.doctor import peers_table
 
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from node.api import Outcome
 from node.app.common.terminal import plain_console
-from node.cli.job import _command_for_model, _progress
+from node.cli.jobwatch import _command_for_model, _progress
 from node.cli.main import lepton
 from node.operator import DaemonUnreachable
 

@@ -3,7 +3,7 @@
 import pytest
 from typer.testing import CliRunner
 
-from node.cli.common import console
+from node.cli.basics import console
 from node.cli.main import lepton
 
 JOB = """

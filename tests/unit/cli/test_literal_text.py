@@ -9,7 +9,7 @@ from rich.progress import Progress
 
 import node
 from node.app.common.terminal import plain_console, text_column
-from node.cli import common
+from node.cli import basics
 from node.cli.progress import byte_bar
 
 TEXTS = ["age:smoking:bmi", "[bold]a[/bold]", "[/b]", "a\\[b]", "ends with \\", "{task} 12 '/a/b' True"]
@@ -17,9 +17,9 @@ TEXTS = ["age:smoking:bmi", "[bold]a[/bold]", "[/b]", "a\\[b]", "ends with \\", 
 
 @pytest.mark.parametrize("text", TEXTS)
 def test_messages_and_tables_are_literal(text, capsys):
-    common.print_text(text)
-    common.console.print(text)
-    common.print_table(text, [text], [[text]])
+    basics.print_text(text)
+    basics.console.print(text)
+    basics.print_table(text, [text], [[text]])
 
     assert capsys.readouterr().out.count(text) == 5
 

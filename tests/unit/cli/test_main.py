@@ -140,7 +140,7 @@ def test_another_user_hears_whose_the_member_is_and_not_that_its_daemon_does_not
     # Imported before: the other user may not be let in where this project lies.
     asked = (
         "import os, sys\n"
-        "import node.cli.status\n"
+        "import node.cli.doctor\n"
         "from node.cli.main import main\n"
         "os.setgid(65534); os.setuid(65534)\n"
         "sys.argv = ['lepton', '--dir', 'member', 'doctor']\n"

@@ -1,6 +1,6 @@
 """What people see of a job's figures."""
 
-from node.cli import common
+from node.cli import basics
 from node.cli.metrics import comparison_rows, curve, print_metrics, round_line
 
 OWN = {
@@ -44,7 +44,7 @@ JOB = {
 
 
 def printed(show, *values):
-    with common.console.capture() as found:
+    with basics.console.capture() as found:
         show(*values)
     return found.get()
 

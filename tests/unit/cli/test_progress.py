@@ -1,6 +1,6 @@
 """The bar of long work."""
 
-from node.cli.common import console
+from node.cli.basics import console
 from node.cli.progress import byte_bar
 
 

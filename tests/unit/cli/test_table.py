@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from node.cli.common import CommandError
+from node.cli.basics import CommandError
 from node.cli.draft_options import READ_AS_HELP
 from node.cli.main import lepton
 from node.tables import read_as

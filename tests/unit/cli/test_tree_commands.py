@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.jobs.draft import TREES_ROWS_MIN
-from node.cli.common import console
+from node.cli.basics import console
 from node.cli.main import lepton
 
 

@@ -1,0 +1,104 @@
+"""What every command needs, without a client: shared options, errors, and text and JSON output."""
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from rich.table import Table
+
+from node.app.common.terminal import plain_console
+from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.errors import ExplainedError
+from node.base.text import is_text
+
+console = plain_console()
+if not console.is_terminal:
+    # A pipe has no width. Rich would assume 80 columns and wrap digests.
+    console = plain_console(width=120)
+
+UNWRAPPED_WIDTH_MAX = 48
+"""The widest first column that a table leaves unwrapped. A wider one would squeeze out the other columns."""
+
+INTEGER_MAX = (1 << 63) - 1
+"""The largest integer that the ledger and the database can store."""
+
+json_printed: ContextVar[bool] = ContextVar("answered", default=False)
+"""Whether the command has printed its JSON document. A later error goes only to standard error."""
+
+Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
+
+
+class CommandError(ExplainedError):
+    """A command cannot proceed. The message is shown to the user."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFolder:
+    """The member that a command works on."""
+
+    dir: Path
+
+
+def print_note(message: str) -> None:
+    """Print a note to standard error, so that it does not mix with output that scripts parse."""
+    typer.echo(f"note: {sanitize(message, keep_newlines=False)}", err=True)
+
+
+def write_out(path: Path, text: str, *, private: bool = False) -> None:
+    """Write a file atomically, so that a full disk leaves the old version intact. Raises `OSError`.
+
+    A `private` file, such as one with personal data, is readable only by its owner.
+    """
+    if path.is_symlink() or (path.exists() and not path.is_file()):
+        # Devices such as /dev/stdout must not be replaced by a file.
+        path.write_text(text)
+        return
+    with atomic_write(path, mode=PRIVATE if private else 0o666) as file:
+        file.write(text.encode())
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def print_text(text: str) -> None:
+    """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
+    console.print(sanitize(text), soft_wrap=True)
+
+
+def print_json(value: Any) -> None:
+    """Print a JSON document to standard output."""
+    json_printed.set(True)
+    typer.echo(json.dumps(value, indent=2))
+
+
+def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
+    """Print a table, replacing control characters in its text."""
+    # Other members choose names and values: they must not be interpreted as terminal control codes.
+    table = Table(title=sanitize(title), title_justify="left", show_header=any(columns))
+    texts = [["" if cell is None else sanitize(str(cell)) for cell in row] for row in rows]
+    for index, column in enumerate(columns):
+        # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
+        no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX
+        table.add_column(sanitize(column), overflow="fold", no_wrap=no_wrap)
+    for row in texts:
+        table.add_row(*row)
+    console.print(table)
+
+
+def sanitize(text: str, *, keep_newlines: bool = True) -> str:
+    """Replace the characters that the ledger forbids in text, such as terminal control codes.
+
+    Rejected transactions may contain any character. With `keep_newlines=False`, line breaks are replaced too, because
+    text after one could pass for the command's own output.
+    """
+    return "".join(char if is_text(char, 1, lines=keep_newlines) else "\N{REPLACEMENT CHARACTER}" for char in text)
+
+
+def progress_lines(status: Mapping[str, Any]) -> list[str]:
+    """Return each member's latest progress message for the current training round, safe to print."""
+    return [sanitize(f"{org}: {message}", keep_newlines=False) for org, message in sorted(status["progress"].items())]

@@ -1,0 +1,118 @@
+"""`lepton job watch`: follow a job until it ends."""
+
+import sys
+
+import typer
+from rich.live import Live
+from rich.table import Table
+
+from node.api import Member
+from node.api.shapes import Job, Status
+from node.app.jobs.progress import round_count
+from node.cli.basics import CommandError, Json, console, print_json, progress_lines, sanitize
+from node.cli.boosting import RoundLines, activity, outcome_lines, progress_cells
+from node.cli.common import call_member
+from node.cli.job import JobId
+from node.cli.jobstatus import Notices, job_state, local_error, missing_approvals, unused_rows
+from node.cli.metrics import round_line
+from node.learning.spec.job import JobSpec
+
+
+def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
+    """Show a job's progress until it ends.
+
+    Exits with code 0 only if the job finishes successfully. With --json, it prints only the job that has ended.
+
+    Example: lepton job watch 3f9a
+    """
+    ended, status = call_member(context.obj, lambda member: (_wait if json else _watch_until_ended)(member, job))
+    if json:
+        print_json(ended)
+    elif not console.is_terminal:
+        # In a pipe, `Live` prints no newline after its last table.
+        console.print()
+    if len(ended["unused_rounds"]) > 1:
+        typer.echo(f"note: {unused_rows(ended)}", err=True)
+    if ended["state"] != "done":
+        error = local_error(ended, status)
+        suffix = f". Error on this member: {error}" if error else ""
+        raise CommandError(f"the job did not finish ({ended['state']}): {ended['reason']}{suffix}")
+    if json:
+        return
+    lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
+    lines.append(f"Training finished. Model SHA-256: {ended['model']}")
+    if ended["model_path"] is not None:
+        lines.append(f"Saved to {ended['model_path']}")
+        lines.append(f"To use it, run: {_command_for_model(ended)}")
+    console.print("\n".join(lines), soft_wrap=True, markup=False)
+
+
+def _command_for_model(job: Job) -> str:
+    if JobSpec.from_json(job["recipe"]).has_own_loop:
+        return f"lepton model export {job['id'][:16]} --out model.safetensors"
+    return f"lepton model predict {job['id'][:16]} --data FILE"
+
+
+async def _wait(member: Member, job: str) -> tuple[Job, Status]:
+    async for latest in member.jobs.watch(job):
+        last = latest
+    return last
+
+
+async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
+    """Display a job's progress until it ends. Returns the job and the member's last status."""
+    last_line = ""
+    notices, rounds = Notices(), RoundLines()
+    last_evaluated = -1
+    with Live(console=console, refresh_per_second=4) as live:
+        async for current, status in member.jobs.watch(job):
+            live.update(_progress(current, status))
+            # Print these at once, so that a user with a bad column can leave before the first round.
+            for message in notices.new(current, status):
+                # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
+                print(sanitize(message, keep_newlines=False), file=sys.stderr)
+            if boosting := current.get("boosting"):
+                lines = rounds.new(current, boosting)
+                line = "; ".join(filter(None, (_state(current), activity(current, boosting))))
+            else:
+                fresh = [e for e in current["figures"] if e["is_complete"] and e["training_round"] > last_evaluated]
+                last_evaluated = max((entry["training_round"] for entry in fresh), default=last_evaluated)
+                lines = [round_line(current, entry) for entry in fresh]
+                line = f"{_state(current)}; training round {current['training_round']} of {current['rounds']}"
+            for text in lines:
+                console.print(text, markup=False, highlight=False, soft_wrap=bool(boosting))
+            if not console.is_terminal and line != last_line:
+                # In a pipe, `Live` prints only its last table.
+                typer.echo(line, err=True)
+                last_line = line
+    return current, status
+
+
+def _progress(job: Job, status: Status) -> Table:
+    worked_on = status["worked_on"] == job["id"]
+    table = Table(
+        title=sanitize(f"{job['name']}: {_state(job)}"),
+        caption="\n".join(progress_lines(status)) if worked_on else None,
+        caption_justify="left",
+    )
+    if boosting := job.get("boosting"):
+        cells = progress_cells(job, boosting)
+    else:
+        loss = status["loss"] if worked_on else None
+        cells = {
+            "round": round_count(job, " of "),
+            "phase": job["phase"] or "",
+            "loss": "" if loss is None else f"{loss:.4f}",
+            "cohort": " ".join(job["cohort"]),
+        }
+    cells = {"height": str(status["height"]), **cells, "waiting for": " ".join(job["awaited"])}
+    for column in cells:
+        table.add_column(column)
+    table.add_row(*cells.values())
+    return table
+
+
+def _state(job: Job) -> str:
+    if job["state"] != "proposed":
+        return job_state(job)
+    return f"waiting for approval from {', '.join(missing_approvals(job))}"

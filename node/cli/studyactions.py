@@ -1,0 +1,354 @@
+"""The `lepton study` commands that work on one study: draft, propose, approve, amend, end and show it."""
+
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.api import Member, Outcome
+from node.api.shapes import QuerySummary, Study
+from node.app.common.timestamps import iso
+from node.cli.basics import CommandError, Json, Yes, print_json, print_note, print_table, print_text, write_out
+from node.cli.common import call_member, publish, report
+from node.cli.daemon import print_truncation_hint
+from node.cli.draft_options import ReadAs, Real
+
+StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
+OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
+Force = Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")]
+AllowWithoutMe = Annotated[
+    bool,
+    typer.Option(
+        "--allow-without-me",
+        help="Permanently allow the other owners to query the same tables without you. Comparing the results reveals "
+        "your sums, which can be a single row's values. By default, they may not.",
+    ),
+]
+WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
+
+
+def _repeated(metavar: str, help: str) -> Any:
+    return typer.Option(metavar=metavar, help=f"{help} May be repeated.")
+
+
+def new(
+    context: typer.Context,
+    table: Annotated[
+        Path,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
+    ],
+    out: Annotated[Path, typer.Option("--out", "-o", help="The study file to write.")] = Path("study.toml"),
+    name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
+    owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
+    analyst: Annotated[list[str] | None, _repeated("MEMBER", "A member that may query. Default: the proposer.")] = None,
+    read_as: ReadAs = None,
+    force: Force = False,
+) -> None:
+    """Draft a study from one site's rows, with their columns, missing codes and cohorts.
+
+    Nothing is published. Review and edit the draft before you propose it.
+
+    Example: lepton study new rows.csv --out study.toml
+    """
+    _require_writable(out, force)
+    draft = call_member(
+        context.obj,
+        lambda member: member.studies.draft(
+            table, name=name, owners=owner or (), analysts=analyst or (), read_as=read_as or ()
+        ),
+    )
+    write_out(out, draft.text)
+    for note in draft.notes:
+        print_note(note)
+    print_text(f"Wrote {out}. Review it, then run: lepton study propose {shlex.quote(str(out))}")
+
+
+def propose(
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(help="The study file.")],
+    yes: Annotated[bool, typer.Option("--yes", help="Has no effect: proposing asks for no confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Propose a study.
+
+    The file, without its comments, is recorded permanently on the ledger, where all members can read it. Its format is
+    described in docs/reference/study-file.md.
+
+    Example: lepton study propose study.toml
+    """
+
+    async def submit(member: Member) -> tuple[Outcome, Study]:
+        outcome = await member.studies.propose(file)
+        return outcome, await member.studies.get(outcome.id)
+
+    outcome, study = call_member(context.obj, submit, yes=yes, json=json)
+    done = (
+        f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now run:\n"
+        f"lepton study approve {outcome.id[:8]} --data FILE"
+    )
+    report(outcome, as_json=json, done=done)
+
+
+def approve(
+    context: typer.Context,
+    study: StudyId,
+    data: Annotated[
+        str,
+        typer.Option(
+            help="Your table. "
+            "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
+            "cannot hold it, as on macOS."
+        ),
+    ] = "",
+    dataset: Annotated[
+        str,
+        typer.Option(
+            help="A data set in the vault instead: NAME for your own, OWNER/NAME for a fetched one. "
+            "NAME@2 selects version 2; the default is the latest."
+        ),
+    ] = "",
+    basis: Annotated[
+        str, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
+    ] = "",
+    missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "A missing code that only your data has.")] = None,
+    real: Real = None,
+    omit: Annotated[list[str] | None, _repeated("COLUMN", "Treat all of this column as missing.")] = None,
+    include: Annotated[list[str] | None, _repeated("COLUMN", "Cancel an earlier approval's --omit.")] = None,
+    drop_incomplete: Annotated[
+        list[str] | None, _repeated("COLUMN", "Drop the rows that lack this column from the whole study.")
+    ] = None,
+    drop_undeclared: Annotated[
+        list[str] | None, _repeated("COLUMN", "Drop the rows with an undeclared level in this column.")
+    ] = None,
+    trim_cohorts: Annotated[
+        bool | None,
+        typer.Option(
+            "--trim-cohorts/--no-trim-cohorts",
+            help="If a cohort would isolate a few rows, exclude a few more from it (the default), or veto it.",
+        ),
+    ] = None,
+    read_as: ReadAs = None,
+    allow_without_me: AllowWithoutMe = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Approve a study as a data owner, and choose its data.
+
+    Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
+    the study's queries without asking. The ledger records your row count and which of your columns have missing values.
+
+    It stops if a value looks like an undeclared missing code, until you pass --missing or --real. It also stops if
+    the data set differs in fewer than k rows from a version that another study uses.
+
+    For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
+    that approval's data and options. If you name the data, only --omit carries over.
+
+    Example: lepton study approve 5be1 --data rows.csv
+    """
+    options: dict[str, Any] = {
+        "data_set": dataset,
+        "basis": basis,
+        "read_as": read_as or (),
+        "missing": missing or (),
+        "real": real or (),
+        "omit": omit or (),
+        "drop_incomplete": drop_incomplete or (),
+        "drop_undeclared": drop_undeclared or (),
+        "trim_cohorts": trim_cohorts,
+        "include": include or (),
+        "allow_without_me": allow_without_me,
+    }
+
+    async def submit(member: Member) -> tuple[Outcome, Study]:
+        details = await member.studies.get(study)
+        if not (json or yes):
+            _print_plan(details)
+        outcome = await member.studies.approve(details["id"], data, **options)
+        return outcome, await member.studies.get(details["id"])
+
+    outcome, approved = call_member(context.obj, submit, yes=yes, json=json)
+    awaited = ", ".join(approved["awaited"])
+    next_step = f"Waiting for: {awaited}." if awaited else "Its analysts can now run: lepton stats count"
+    shown = outcome if yes or json else replace(outcome, notes=())
+    report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
+
+
+def amend(
+    context: typer.Context,
+    study: OptionalStudyId = "",
+    data: Annotated[Path | None, typer.Option(help="Add the levels and resolutions that this table needs.")] = None,
+    file: Annotated[Path | None, typer.Option(help="An edited study file, such as from `study show --out`.")] = None,
+    cohort: Annotated[str | None, typer.Option(help="The name of the cohort to add.")] = None,
+    where: Annotated[list[str] | None, _repeated("CONDITION", "Add a cohort with this condition.")] = None,
+    complete: Annotated[list[str] | None, _repeated("COLUMN", "Add a cohort that is complete in this column.")] = None,
+    level: Annotated[list[str] | None, _repeated("COLUMN=LEVEL", "Add a level.")] = None,
+    numeric: Annotated[list[str] | None, _repeated("COLUMN", "Make a categorical column numeric.")] = None,
+    missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "Add a missing code.")] = None,
+    cuts: Annotated[
+        list[str] | None, _repeated("COLUMN=POINTS", "Set a histogram's edges, as 18,40,65 or FROM:TO:STEP.")
+    ] = None,
+    time_grid: Annotated[
+        list[str] | None, _repeated("COLUMN=POINTS", "Set the times at which survival curves may step.")
+    ] = None,
+    exposure: Annotated[list[str] | None, _repeated("COLUMN", "Permit offset(log(COLUMN)).")] = None,
+    k: Annotated[
+        int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
+    ] = None,
+    without: Annotated[
+        list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn and consents.")
+    ] = None,
+    read_as: ReadAs = None,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Propose a new version of a study.
+
+    It replaces the study once every data owner has approved it. It has a fresh quota, and lasts another year if the
+    study has expired. Without options, it only renews the study, and lets the owners choose their data again.
+
+    Example: lepton study amend --data rows.csv
+
+    Example: lepton study amend --cohort older --where "age >= 65"
+
+    Example: lepton study amend --file study.toml
+    """
+    publish(
+        context.obj,
+        lambda member: member.studies.amend(
+            study,
+            file=file,
+            data=data,
+            read_as=read_as or (),
+            without=without or (),
+            cohort=cohort,
+            where=where or (),
+            complete=complete or (),
+            levels=level or (),
+            numeric=numeric or (),
+            missing=missing or (),
+            cuts=cuts or (),
+            time_grids=time_grid or (),
+            exposures=exposure or (),
+            k=k,
+        ),
+        yes=yes,
+        json=json,
+        done=lambda outcome: (
+            f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has not "
+            f"approved an earlier version:\nlepton study approve {outcome.id[:8]}"
+        ),
+    )
+
+
+def refuse(
+    context: typer.Context, study: StudyId, why: Annotated[str, typer.Option(help=WHY_HELP)], json: Json = False
+) -> None:
+    """Refuse a proposed study as a data owner, which ends it.
+
+    Example: lepton study refuse 5be1 --why "no ethics approval"
+    """
+    publish(
+        context.obj, lambda member: member.studies.refuse(study, why), json=json, done=f"Refused study {study[:8]}."
+    )
+
+
+def withdraw(
+    context: typer.Context,
+    study: StudyId,
+    why: Annotated[str, typer.Option(help=WHY_HELP)] = "",
+    allow_without_me: AllowWithoutMe = False,
+    json: Json = False,
+) -> None:
+    """End your part in a study, as a data owner or its proposer.
+
+    This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
+    queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
+    approved.
+
+    Example: lepton study withdraw 5be1
+    """
+    # Imported lazily: it builds the models of all queries.
+    from node.api.study_text import WITHOUT_ALLOWED, WITHOUT_DENIED
+
+    choice = WITHOUT_ALLOWED if allow_without_me else f"{WITHOUT_DENIED} Consent that you gave earlier still applies."
+    publish(
+        context.obj,
+        lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),
+        json=json,
+        done=f"Withdrew from study {study[:8]}, which has ended.\n{choice}",
+    )
+
+
+def show(
+    context: typer.Context,
+    study: OptionalStudyId = "",
+    out: Annotated[Path | None, typer.Option("--out", "-o", help="Write the study file instead, to edit it.")] = None,
+    force: Force = False,
+    json: Json = False,
+) -> None:
+    """Show a study's plan, and its queries with their analysts and outcomes.
+
+    Example: lepton study show 5be1
+    """
+    if out is not None:
+        _require_writable(out, force)
+        write_out(out, call_member(context.obj, lambda member: member.studies.file(study)))
+        print_note(f"Wrote {out}. To propose your edits, run: lepton study amend --file {shlex.quote(str(out))}")
+        return
+
+    details = call_member(context.obj, lambda member: member.studies.get(study))
+    if json:
+        print_json(details)
+        return
+    _print_plan(details)
+    if details["compared_with"] is not None and details["state"] == "proposed":
+        print_table(f"changes to study {details['compared_with'][:8]}", ["", ""], details["changes"] or [("none", "")])
+    if details["queries"]:
+        print_table(
+            "queries", ["id", "asked", "analyst", "query", "outcome"], list(map(_query_row, details["queries"]))
+        )
+        print_truncation_hint(details["queries"], "lepton stats show ID")
+    for note in details["notes"]:
+        print_note(note)
+
+
+def _print_plan(study: Study) -> None:
+    # Imported lazily: they build the models of all queries.
+    from node.analytics.spec.plan import Cohort
+    from node.api.study_choice import plan_of
+    from node.api.study_text import term_rows
+    from node.app.formats.plan_changes import cohort_rows, column_rows
+
+    print_table(study["name"], ["", ""], term_rows(study))
+    if study["plan"] is None:
+        print_note("The plan is invalid, or from a newer version of Lepton.")
+        return
+    plan = plan_of(study)
+    print_table("columns", ["", ""], column_rows(plan))
+    # A draft has one of these for each column.
+    single = {f"complete_{name}": name for name in plan.columns}
+    plain = [name for name in single if plan.cohorts.get(name) == Cohort(complete=(single[name],))]
+    cohorts = [row for row in cohort_rows(plan) if row[0] not in plain]
+    if plain:
+        cohorts.append(
+            ("complete_COLUMN", f"complete in COLUMN, for each of: {', '.join(map(single.__getitem__, plain))}")
+        )
+    print_table("cohorts", ["", ""], cohorts)
+
+
+def _query_row(query: QuerySummary) -> tuple[str, ...]:
+    from node.api.study_text import query_text
+
+    outcome = ": ".join(filter(None, [query["state"], query["reason"]]))
+    if query["decision"]:
+        outcome = f"waiting for you: lepton stats approve {query['id'][:8]}"
+    elif query["awaited"]:
+        outcome = f"waiting for {', '.join(query['awaited'])}"
+    return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], query_text(query["query"]), outcome
+
+
+def _require_writable(out: Path, force: bool) -> None:
+    if out.is_file() and not force:
+        raise CommandError(f"{out} exists; choose another name with --out, or replace it with --force")

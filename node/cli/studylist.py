@@ -1,0 +1,31 @@
+"""`lepton study list`."""
+
+import typer
+
+from node.cli.basics import Json, print_json, print_table
+from node.cli.daemon import call_daemon, print_truncation_hint
+from node.operator import topics
+
+
+def list_studies(context: typer.Context, json: Json = False) -> None:
+    """List the network's studies, newest first.
+
+    Example: lepton study list
+    """
+    studies = call_daemon(context.obj, lambda client: client.query(topics.STUDIES))
+    if json:
+        print_json(studies)
+        return
+    rows = [
+        (
+            study["id"][:8],
+            study["name"],
+            f"waiting for {', '.join(study['awaited'])}" if study["awaited"] else study["state"],
+            f"{study['used']}/{study['quota']}",
+            (study["amends"] or "")[:8],
+            study["reason"],
+        )
+        for study in studies
+    ]
+    print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
+    print_truncation_hint(studies, "lepton study show ID")
