@@ -17,6 +17,7 @@ Terms used throughout:
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
 from node.api.member import Member
 from node.api.session import Question
+from node.base.ownership import whose
 from node.edge.databases import DatabaseError
 from node.operator import (
     LISTED_MAX,
@@ -27,7 +28,6 @@ from node.operator import (
     OperatorError,
     OperatorRefusal,
     Outcome,
-    whose,
 )
 
 __all__ = [

@@ -9,6 +9,7 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.app.common.budgets import further_jobs, largest_epsilon
+from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
@@ -162,14 +163,12 @@ def _check_unit(unit: str, data_set: DataSet, prior: PriorUse, protocol: int) ->
             f"a person-level budget needs protocol version {privacy.UNITS_SINCE}, but the network has {protocol}; to "
             "adopt it, run: lepton network upgrade"
         )
-    if unit == privacy.GROUP_IDS:
+    if unit == GROUP_IDS:
         raise InvalidArgument(
             f"{unit} is a function in the proposer's program, so a budget cannot rely on it; name the id column"
         )
-    if not privacy.is_unit(unit):
-        raise InvalidArgument(
-            f"the unit must name a column, in 1 to {privacy.UNIT_CHARACTERS_MAX} printable characters"
-        )
+    if not is_unit(unit):
+        raise InvalidArgument(f"the unit must name a column, in 1 to {UNIT_CHARACTERS_MAX} printable characters")
     columns = [column["name"] for column in (data_set["description"] or {}).get("columns", ())]
     # The ledger lists only the first columns of a very wide table.
     if 0 < len(columns) < sharing.COLUMNS_MAX and unit not in columns:

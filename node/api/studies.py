@@ -8,16 +8,16 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, get_args
+from typing import TYPE_CHECKING, Any
 
 from node.analytics.data.choices import parse_choices
-from node.analytics.spec.query import Kind
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_choice import OPEN, current_study, latest_versions, plan_of, short
+from node.api.study_choice import current_study, plan_of, short
+from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
@@ -69,16 +69,7 @@ class Studies:
 
     async def waiting(self) -> tuple[builtins.list[StudySummary], builtins.list[QuerySummary]]:
         """Return the studies and the queries that wait for this member's operator."""
-        org = self._session.settings.org
-        listed = await self.list()
-        own = [study for study in listed if org in study["owners"]]
-        # The dashboard calls this every second, and a study that permits every kind has no query that waits.
-        limited = [study for study in own if not set(get_args(Kind)) <= set(study["kinds"])]
-        active = [await self.get(study["id"]) for study in limited if study["state"] == "active"]
-        return (
-            [study for study in latest_versions(listed, org) if org in study["awaited"]],
-            [query for study in active for query in study["queries"] if query["decision"]],
-        )
+        return await awaiting_approval(self._session.client, self._session.settings.org)
 
     async def draft(
         self,

@@ -5,8 +5,7 @@ from collections.abc import Sequence
 from node.analytics.spec.plan import Plan, parse_plan
 from node.api.errors import InvalidArgument
 from node.api.shapes import Study, StudySummary
-
-OPEN = ("proposed", "active", "expired")
+from node.app.admin.open_studies import latest_versions
 
 
 def short(id_: str) -> str:
@@ -54,24 +53,6 @@ def study_to_query(studies: Sequence[StudySummary], org: str) -> str:
 def current_study(studies: Sequence[StudySummary], org: str) -> str:
     """The id of the latest version of this member's only study."""
     return _only(latest_versions(studies, org), "by its id", "")
-
-
-def latest_versions(studies: Sequence[StudySummary], org: str) -> list[StudySummary]:
-    """This member's open studies, or else its ended ones, without those that another of them amends."""
-    own = [
-        study
-        for study in studies
-        if org in (study["proposer"], *study["owners"], *study["analysts"]) and study["superseded_by"] is None
-    ]
-    candidates = [study for study in own if study["state"] in OPEN] or own
-    parents = {study["id"]: study["amends"] for study in studies}
-    amended = set()
-    for study in candidates:
-        parent = study["amends"]
-        while parent is not None:
-            amended.add(parent)
-            parent = parents.get(parent)
-    return [study for study in candidates if study["id"] not in amended]
 
 
 def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:

@@ -9,10 +9,10 @@ from rich.table import Table
 from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
-from node.app.admin.doctor.snapshot import DaemonInfo
 from node.app.common.units import counted
 from node.app.folder.settings import SettingsError
 from node.cli.basics import CommandError, Json, console, print_json, sanitize
+from node.cli.status import peers_table
 
 CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}
@@ -79,27 +79,3 @@ def _print_findings(snapshot: Snapshot, findings: list[Finding]) -> None:
     console.print(table)
     if snapshot.daemon is not None and snapshot.daemon.peers:
         console.print(peers_table(snapshot.daemon))
-
-
-def peers_table(daemon: DaemonInfo) -> Table:
-    """Build a table with one row per peer."""
-    consensus = daemon.agreement
-    columns = ("peer", "link", "since", "last seen", "height", "round", "clock skew", "version")
-    table = Table(*columns, title="Peers", title_justify="left")
-    for peer in daemon.peers:
-        link = "down" if not peer.connected else "outbound" if peer.dialled else "inbound"
-        round_ = consensus.rounds.get(peer.org) if consensus is not None else None
-        table.add_row(
-            peer.org,
-            link,
-            *(_seconds(value) for value in (peer.since_s, peer.heard_s)),
-            "" if peer.height is None else str(peer.height),
-            "" if round_ is None else str(round_),
-            "" if peer.clock_ahead_ms is None else f"{peer.clock_ahead_ms:+,} ms",
-            sanitize(peer.software or ""),
-        )
-    return table
-
-
-def _seconds(value: float | None) -> str:
-    return "" if value is None else f"{value:,.0f} s"

@@ -15,9 +15,8 @@ from pathlib import Path
 import typer
 
 import node
-from node.app.folder.settings import Folder
+from node.base.ownership import whose
 from node.cli.basics import CommandError
-from node.operator import whose
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +48,9 @@ def work_as_owner(folder: Path, *, is_named: bool, is_new: bool, programs: Seque
         if folder.is_dir() and not os.access(folder, os.X_OK):
             raise CommandError(whose(folder))
         return folder
+    # Imported lazily: `lepton --help` needs no settings.
+    from node.app.folder.settings import Folder
+
     if not (is_named or is_new or Folder(folder).settings.exists()):
         return folder
     # Resolve links now: their owners could point them elsewhere after this check.

@@ -3,17 +3,17 @@
 import time
 
 import typer
+from rich.table import Table
 
-from node.api import DaemonRefused, Member
-from node.api.shapes import Status
-from node.app.admin.doctor import daemon_info
-from node.app.admin.doctor.snapshot import DaemonInfo
+from node.app.admin.daemon_status import DaemonInfo, daemon_info
+from node.app.admin.open_studies import awaiting_approval
 from node.app.common.units import counted
 from node.app.jobs.progress import pooled_losses
 from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
-from node.cli.common import call_member
-from node.cli.doctor import peers_table
+from node.cli.daemon import call_daemon
 from node.cli.jobstatus import NOT_AN_OUTAGE
+from node.operator import DaemonRefused, OperatorClient
+from node.operator.shapes import Status
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -26,20 +26,21 @@ def status(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton status --json
     """
-    report = call_member(context.obj, lambda member: member.status())
+    report = call_daemon(context.obj, lambda client: client.status())
     if json:
         print_json(report)
         return
     daemon = daemon_info(dict(report))
-    rows = [*_status_rows(report, daemon), *call_member(context.obj, _waiting_rows)]
+    waiting = call_daemon(context.obj, lambda client: _waiting_rows(client, report["org"]))
+    rows = [*_status_rows(report, daemon), *waiting]
     print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
         console.print(peers_table(daemon))
 
 
-async def _waiting_rows(member: Member) -> list[tuple[str, str]]:
+async def _waiting_rows(client: OperatorClient, org: str) -> list[tuple[str, str]]:
     try:
-        studies, queries = await member.studies.waiting()
+        studies, queries = await awaiting_approval(client, org)
     except DaemonRefused:
         # A daemon of an older release has no studies.
         return []
@@ -108,3 +109,27 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         ("daemon", f"version {status['version']}, pid {status['pid']}, up {status['uptime_s']:,.0f} s; {usage}")
     )
     return rows
+
+
+def peers_table(daemon: DaemonInfo) -> Table:
+    """Build a table with one row per peer."""
+    consensus = daemon.agreement
+    columns = ("peer", "link", "since", "last seen", "height", "round", "clock skew", "version")
+    table = Table(*columns, title="Peers", title_justify="left")
+    for peer in daemon.peers:
+        link = "down" if not peer.connected else "outbound" if peer.dialled else "inbound"
+        round_ = consensus.rounds.get(peer.org) if consensus is not None else None
+        table.add_row(
+            peer.org,
+            link,
+            *(_seconds(value) for value in (peer.since_s, peer.heard_s)),
+            "" if peer.height is None else str(peer.height),
+            "" if round_ is None else str(round_),
+            "" if peer.clock_ahead_ms is None else f"{peer.clock_ahead_ms:+,} ms",
+            sanitize(peer.software or ""),
+        )
+    return table
+
+
+def _seconds(value: float | None) -> str:
+    return "" if value is None else f"{value:,.0f} s"

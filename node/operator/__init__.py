@@ -3,7 +3,6 @@
 from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.server import OperatorBackend, OperatorServer
-from node.operator.socket import whose
 from node.operator.types import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 __all__ = [
@@ -18,5 +17,4 @@ __all__ = [
     "OperatorServer",
     "Outcome",
     "StudyOptions",
-    "whose",
 ]

@@ -2,7 +2,6 @@
 
 import hashlib
 import os
-import pwd
 import tempfile
 from pathlib import Path
 
@@ -10,17 +9,6 @@ SOCKET_PATH_MAX = 100
 """The address of a Unix socket has at most 108 bytes, on macOS 104, of which gRPC needs some."""
 _UNSAFE_CHARACTERS = frozenset(",#?%")
 """gRPC parses the path as part of a URL, and splits it at commas even if they are escaped."""
-
-
-def whose(folder: Path) -> str:
-    """The message for a user who may not use the member in `folder`. Raises `OSError` if there is no such folder."""
-    owner = folder.stat().st_uid
-    try:
-        name = pwd.getpwuid(owner).pw_name
-    except KeyError:
-        # sudo's syntax for a numeric user id.
-        name = f"'#{owner}'"
-    return f"{folder} belongs to another user: run this command with sudo -u {name}"
 
 
 def socket_path(folder: Path) -> Path:

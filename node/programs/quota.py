@@ -17,8 +17,6 @@ import psutil
 
 from node.programs.output_folder import DEPTH_MAX, OutputFolder
 
-QUOTA_MB: Final = 10_240
-"""The default quota, in MiB."""
 ENTRIES_MAX: Final = 100_000
 ENTRY_BYTES_MIN: Final = 4096
 CHANGE_BYTES_MIN: Final = 1 << 20

@@ -7,6 +7,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PURE = ["node/base/types", "node/base/codec", "node/base/expressions", "node/ledger", "node/core"]
+PURE_MODULES = ["node/base/limits.py", "node/base/names.py", "node/base/text.py"]
+"""Parts of those packages that light commands import on their own."""
 
 FORBIDDEN_MODULES = {
     "aiosqlite",
@@ -65,9 +67,9 @@ def violations(source: str, name: str) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("room", PURE)
+@pytest.mark.parametrize("room", PURE + PURE_MODULES)
 def test_room_touches_nothing(room):
-    files = sorted((ROOT / room).rglob("*.py"))
+    files = [ROOT / room] if room in PURE_MODULES else sorted((ROOT / room).rglob("*.py"))
     assert files
     found = [line for path in files for line in violations(path.read_text(), str(path.relative_to(ROOT)))]
     assert found == []

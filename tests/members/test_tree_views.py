@@ -8,7 +8,7 @@ import pytest
 
 from node.api import Member
 from node.api.model_cards import verify_card
-from node.app.admin.doctor import daemon_info
+from node.app.admin.daemon_status import daemon_info
 from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.daemon.metrics import _quality
 from node.app.folder.program_files import job_outputs

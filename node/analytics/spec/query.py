@@ -1,7 +1,7 @@
 """The queries that an analyst can ask. A query is data: members validate it, and never evaluate text from it."""
 
 from dataclasses import dataclass, field
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
 from pydantic import Field
 
@@ -16,7 +16,6 @@ from node.analytics.spec.validation import Validate
 Query = Annotated[
     Count | Table1 | Crosstab | Histogram | Glm | KaplanMeier | Cox | Validate, Field(discriminator="kind")
 ]
-Kind = Literal["count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate"]
 
 VERSIONS: Final = {1: 3, 2: 4}
 """Each query version, and the protocol version from which it is used. See docs/internals/statistics.md#versions."""

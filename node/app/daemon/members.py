@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from functools import lru_cache
 
+from node.base.addresses import is_address
 from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey
-from node.edge.storage import check_certificate, is_address
+from node.edge.storage import check_certificate
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import State

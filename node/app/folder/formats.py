@@ -5,7 +5,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from node.app.folder.settings import FIRST_FOLDER_TAG, FOLDER_TAG, Folder, check_folder_format
+from node.app.folder.settings import FIRST_FOLDER_TAG, FOLDER_TAG, Folder
 from node.base.codec import DecodeError
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -16,7 +16,7 @@ from node.edge.storage import (
     read_genesis_draft,
     write_atomically,
 )
-from node.edge.storage.formats import check_protocol
+from node.edge.storage.formats import check_protocol, check_tag
 from node.edge.storage.keys import KEYS_FOLDER, read_encrypted_key
 from node.edge.storage.votelog import check_vote_log_format
 from node.ledger import protocol
@@ -25,7 +25,7 @@ from node.ledger import protocol
 def newer_files(folder: Folder) -> Iterator[NewerFormat]:
     """Yield an error for each file that needs a newer release. Reads only, and ignores missing and damaged files."""
     checks: list[Callable[[], object]] = [
-        partial(check_folder_format, folder),
+        lambda: check_tag(folder.root, folder.format.read_bytes(), FOLDER_TAG),
         partial(read_genesis_draft, folder.genesis),
         partial(read_card, folder.card),
         *(partial(read_encrypted_key, path) for path in sorted((folder.root / KEYS_FOLDER).glob("*.key"))),

@@ -42,17 +42,15 @@ from urllib.parse import unquote
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
+from node.base.addresses import is_address
 from node.base.errors import ExplainedError, describe_errors
+from node.base.format_tags import explain_newer_tag
+from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACTERS_MAX, is_unit
+from node.base.names import OrgId, is_org_id
 from node.base.output_links import OUTPUTS_FOLDER
-from node.base.types import OrgId, is_org_id
+from node.base.ownership import whose
 from node.edge.compute.settings import Compute
-from node.edge.storage import NewerFormat, is_address
-from node.edge.storage.formats import check_tag
-from node.ledger.contracts.privacy import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
-from node.ledger.contracts.training import PARTICIPANTS_MAX
 from node.ml.accounting import DEFAULT_DELTA
-from node.operator import whose
-from node.programs.quota import QUOTA_MB
 
 MODELS_KEPT_MIN = 4
 FOLDER_TAG = b"lepton folder 2\n"
@@ -400,10 +398,8 @@ def read_settings(root: Path) -> Settings:
     path = Folder(root).settings
     try:
         _check_owner(root)
-        check_folder_format(Folder(root))
+        _check_format(Folder(root))
         return Settings.model_validate(tomllib.loads(path.read_text("utf-8").removeprefix("\N{BYTE ORDER MARK}")))
-    except NewerFormat as error:
-        raise SettingsError(str(error)) from error
     except FileNotFoundError as error:
         if Folder(root).card.exists():
             raise SettingsError(
@@ -423,10 +419,10 @@ def read_settings(root: Path) -> Settings:
         raise SettingsError(message) from error
 
 
-def check_folder_format(folder: Folder) -> None:
-    """Raise `NewerFormat` if a newer release has changed the folder's format. Raises `OSError`."""
+def _check_format(folder: Folder) -> None:
     with suppress(FileNotFoundError):
-        check_tag(folder.root, folder.format.read_bytes(), FOLDER_TAG)
+        if message := explain_newer_tag(folder.root, folder.format.read_bytes(), FOLDER_TAG):
+            raise SettingsError(message)
 
 
 def _check_owner(root: Path) -> None:

@@ -13,6 +13,7 @@ from pydantic import AfterValidator, Field, ValidationError
 from node.analytics.data.grids import grid_text, parse_grid
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.fields import Strict
+from node.analytics.spec.kinds import Kind
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import (
     CategoricalColumn,
@@ -23,7 +24,6 @@ from node.analytics.spec.plan import (
     encode_plan,
     parse_plan,
 )
-from node.analytics.spec.query import Kind
 from node.app.common.timestamps import DAY_MS
 from node.app.formats.schemafile import FILE_BYTES_MAX, quoted
 from node.base.errors import ExplainedError, describe_errors

@@ -13,6 +13,7 @@ from node.app.folder.program_files import extra_files_of, job_logs, job_outputs,
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
+from node.base.limits import QUOTA_MB
 from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId
 from node.edge.compute.dask.engine import DaskEngine
@@ -28,7 +29,6 @@ from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.programs.bundle import BundleError, files_in
 from node.programs.extra_files import ExtraFiles
 from node.programs.output_folder import OutputFolder
-from node.programs.quota import QUOTA_MB
 from node.programs.requirements import RequirementError, require_installed
 
 DISCARD_NOTE = (

@@ -1,5 +1,20 @@
 """Immutable values that all layers use: organisations and keys, transactions and blocks, votes, and messages."""
 
+from node.base.names import (
+    FIRST_HEIGHT,
+    GENESIS_HEIGHT,
+    ZERO_DIGEST,
+    Digest,
+    Height,
+    Instant,
+    OrgId,
+    PublicKey,
+    Signature,
+    data_owner,
+    earliest,
+    is_data_name,
+    is_org_id,
+)
 from node.base.types.consensus import (
     ALL_PREPARED,
     Certificate,
@@ -70,21 +85,6 @@ from node.base.types.messages import (
     TipRequest,
     TrainingProgress,
     Transactions,
-)
-from node.base.types.names import (
-    FIRST_HEIGHT,
-    GENESIS_HEIGHT,
-    ZERO_DIGEST,
-    Digest,
-    Height,
-    Instant,
-    OrgId,
-    PublicKey,
-    Signature,
-    data_owner,
-    earliest,
-    is_data_name,
-    is_org_id,
 )
 from node.base.types.proposals import CertifiedBlock, CertifiedHeader, PreparedBlock, Proposal
 from node.base.types.statements import Statement, statement_of, statement_signing_bytes

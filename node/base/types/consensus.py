@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from node.base.codec import encode
 from node.base.crypto import digest
-from node.base.types.names import Digest, Height, OrgId, Signature
+from node.base.names import Digest, Height, OrgId, Signature
 
 ALL_PREPARED = -1
 """The `round` of a fast-path certificate: all members prepared the block in round 0, so it needed no commits."""

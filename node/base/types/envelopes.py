@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import SealError, digest, open_sealed_with_any, seal
-from node.base.types.names import Digest, OrgId, PublicKey
+from node.base.names import Digest, OrgId, PublicKey
 
 KEY_BYTES = 32
 VERSION_ID_BYTES = 16

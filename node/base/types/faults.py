@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.base.types.names import OrgId
+from node.base.names import OrgId
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from functools import cached_property
 
 from node.base.codec import encode, versioned
 from node.base.crypto import digest
-from node.base.types.names import Digest, OrgId, PublicKey, Signature
+from node.base.names import Digest, OrgId, PublicKey, Signature
 
 PROTOCOL_VERSION = 4
 """The latest version of the ledger's rules, at which new networks start. See `node.ledger.protocol`."""

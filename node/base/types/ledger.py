@@ -6,8 +6,8 @@ from functools import cached_property
 
 from node.base.codec import caches_encoding, encode
 from node.base.crypto import digest, merkle_root
+from node.base.names import Digest, Height, OrgId, Signature
 from node.base.types.consensus import Certificate
-from node.base.types.names import Digest, Height, OrgId, Signature
 
 HEADER_VERSION = 2
 TRANSACTION_BYTES_MAX = 64 << 10

@@ -5,9 +5,9 @@ Large data (data sets, updates, models, snapshots) is requested and sent in chun
 
 from dataclasses import dataclass
 
+from node.base.names import FIRST_HEIGHT, Digest, Height, OrgId
 from node.base.types.consensus import Certificate, RoundChange, Vote
 from node.base.types.ledger import Transaction
-from node.base.types.names import FIRST_HEIGHT, Digest, Height, OrgId
 from node.base.types.proposals import CertifiedBlock, PreparedBlock, Proposal
 from node.base.types.statements import Statement
 

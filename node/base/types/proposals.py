@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
+from node.base.names import Digest, OrgId, Signature
 from node.base.types.consensus import Certificate, RoundChange, Vote, VoteKind
 from node.base.types.ledger import Block, Header, header_digest
-from node.base.types.names import Digest, OrgId, Signature
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import assert_never
 
+from node.base.names import ZERO_DIGEST, Digest, Height, OrgId, Signature
 from node.base.types.consensus import (
     RoundChange,
     Vote,
@@ -10,7 +11,6 @@ from node.base.types.consensus import (
     round_change_signing_bytes,
     vote_signing_bytes,
 )
-from node.base.types.names import ZERO_DIGEST, Digest, Height, OrgId, Signature
 from node.base.types.proposals import Proposal
 
 

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
+from node.base.names import OrgId
 from node.base.types.messages import PeerMessage
-from node.base.types.names import OrgId
 
 
 @dataclass(frozen=True, slots=True)

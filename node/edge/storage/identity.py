@@ -8,7 +8,6 @@ import base64
 import binascii
 import datetime
 import hashlib
-import ipaddress
 import json
 import re
 import secrets
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import Ed25519Signer, verify
 from node.base.documents import read_object
@@ -38,7 +38,6 @@ T = TypeVar("T")
 
 EVERY_INTERFACE = ("0.0.0.0", "[::]", "::", "*")
 """Wildcard hosts, which can be listened on but not connected to."""
-HOST_CHARACTERS_MAX = 253
 CERTIFICATE_BYTES_MAX = 4 << 10
 
 _CARD_FORMAT = "lepton card 1"
@@ -54,8 +53,6 @@ _CERTIFICATE_ERRORS = (
 """What `cryptography` raises for invalid certificates, besides `ValueError`. A member may put any bytes on the ledger,
 and the others must be able to continue after reading them."""
 _CURVE, _HASH = ec.SECP256R1(), hashes.SHA256()
-_HOST = re.compile(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*\.?")
-_PORT = re.compile(r"[0-9]{1,5}")
 _TLS_ID = re.compile(r"[0-9a-f]{32}")
 _TLS_NAME = re.compile(r"k[0-9a-f]{32}\." + re.escape(TLS_DOMAIN))
 _NOT_BEFORE = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -124,20 +121,6 @@ def create_next_key(directory: Path, name: KeyName, org: OrgId, passphrase: str,
 def sign_card(organisation: Signer, body: CardBody) -> Card:
     """Sign a card with the organisation key."""
     return Card(body=body, signature=Signature(organisation.sign(card_signing_bytes(body))))
-
-
-def is_address(address: str) -> bool:
-    """Whether the text is `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets."""
-    host, _, port = address.rpartition(":")
-    if not _PORT.fullmatch(port) or not 0 < int(port) < 1 << 16:
-        return False
-    if not host.startswith("["):
-        return len(host) <= HOST_CHARACTERS_MAX and _HOST.fullmatch(host) is not None
-    try:
-        # A scope id names a network interface of one machine, so others cannot use it.
-        return host.endswith("]") and ipaddress.IPv6Address(host[1:-1]).scope_id is None
-    except ValueError:
-        return False
 
 
 def check_addresses(addresses: tuple[str, ...]) -> None:

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import node
+from node.base.limits import QUOTA_MB
 from node.base.machine import memory_file, seal_memory_file
 from node.base.types import Digest, OrgId
 from node.learning.worker import messages
@@ -32,7 +33,6 @@ from node.learning.worker.outputs import OutputSettings
 from node.ml.ports import LearnerError
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import FrameError, read_request
-from node.programs.quota import QUOTA_MB
 from node.programs.serving import Answer, take_stdout
 
 STATUS_S: Final = 0.5

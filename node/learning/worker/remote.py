@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 import node
+from node.base.limits import QUOTA_MB
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.launch import Launch
@@ -20,7 +21,6 @@ from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
 from node.programs.framing import FrameError, cut_body, read_header
 from node.programs.output import printable
-from node.programs.quota import QUOTA_MB
 
 HOST_MODULE: Final = "node.learning.worker.host"
 PIECE_BYTES: Final = 4 << 20

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from node.base.codec import decode
+from node.base.limits import GROUP_IDS
 from node.base.types import Digest, Header, OrgId, header_digest
 from node.ledger.audit.proof import Audit
 from node.ledger.audit.selection import LEFT_OUT, audited_payload, event_of, own_data, settlements
@@ -172,7 +173,7 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
 
 
 def _per_unit(unit: str) -> str:
-    return "per group that the program defines" if unit == privacy.GROUP_IDS else f"per person ({unit})"
+    return "per group that the program defines" if unit == GROUP_IDS else f"per person ({unit})"
 
 
 def _with_study(row: Row, payload: Any) -> Row:

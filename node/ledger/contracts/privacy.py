@@ -26,9 +26,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from node.base.codec import encode
+from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, View, is_text
+from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Refusal, Rejected, View
 from node.ledger.state import Readable
 
 NAME = "privacy"
@@ -38,9 +39,6 @@ LIMIT_MAX = 10**10
 """About ε = 5,000."""
 UNITS_SINCE = 3
 """The protocol version from which jobs and budgets can protect persons."""
-UNIT_CHARACTERS_MAX = 128
-GROUP_IDS = "group_ids"
-"""The unit of a job whose program says what a person is. That is the proposer's code, so no budget can have it."""
 
 SETTLED = "rounds-refunded"
 """The event whose body is a `Settlement`."""
@@ -140,11 +138,6 @@ def unit_of(ledger: Readable, data: str) -> str | None:
     if entries.protocol < UNITS_SINCE or (budget(ledger, data) is None and not spent(ledger, data)):
         return None
     return entries.load(str, f"unit/{data}")
-
-
-def is_unit(text: str) -> bool:
-    """Whether a job can have this unit."""
-    return bool(text) and is_text(text, UNIT_CHARACTERS_MAX)
 
 
 def charge_of(ledger: Readable, data: str, job: Digest, org: OrgId) -> Charge | None:

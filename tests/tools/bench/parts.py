@@ -28,6 +28,7 @@ from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
 from tests.tools.bench.sources import measure_sources
+from tests.tools.bench.startup import COMMANDS, measure_startup
 from tests.tools.bench.state import measure_state
 from tests.tools.bench.syncs import measure_syncs
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
@@ -112,6 +113,7 @@ def _priority(priority: str) -> Benchmark:
 
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
+    "startup": Benchmark(tuple(COMMANDS), lambda place: measure_startup(place.root)),
     "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),

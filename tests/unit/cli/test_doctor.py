@@ -1,8 +1,8 @@
 """The doctor's tables."""
 
-from node.app.admin.doctor.snapshot import DaemonInfo, PeerInfo
+from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.cli.basics import console
-from node.cli.doctor import peers_table
+from node.cli.status import peers_table
 
 
 def test_a_peer_cannot_end_status_and_doctor_by_what_it_calls_its_program(capsys):

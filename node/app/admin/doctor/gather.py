@@ -11,26 +11,15 @@ import secrets
 import shlex
 import shutil
 import time
-from collections.abc import Mapping
 from pathlib import Path
 from statistics import median
-from typing import Any
 
+from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.doctor.devices import probe_devices
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.sandbox import probe_sandbox
-from node.app.admin.doctor.snapshot import (
-    CardInfo,
-    ConsensusInfo,
-    DaemonInfo,
-    DiskInfo,
-    FolderInfo,
-    LedgerInfo,
-    PeerInfo,
-    PortInfo,
-    Snapshot,
-)
+from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.admin.doctor.sources import probe_sources
 from node.app.common.timestamps import DAY_MS
 from node.app.common.versions import installed_cel_version
@@ -39,6 +28,7 @@ from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
+from node.base.ownership import whose
 from node.base.types import Card, CardBody, Height, OrgId
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
 from node.edge.storage.identity import EVERY_INTERFACE
@@ -49,7 +39,7 @@ from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view
 from node.ledger.errors import LedgerError
 from node.ledger.genesis import verify_genesis
-from node.operator import DaemonUnreachable, OperatorClient, OperatorError, whose
+from node.operator import DaemonUnreachable, OperatorClient, OperatorError
 
 DIAL_TIMEOUT_S = 3.0
 PROBES = 5
@@ -310,61 +300,6 @@ async def _daemon(root: Path) -> tuple[DaemonInfo | None, str | None]:
             return None, "it is still starting, or it is stuck"
         except OperatorError as error:
             return None, str(error)[:MESSAGE_CHARACTERS_MAX]
-
-
-def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
-    """The part of `lepton status --json` that the doctor examines."""
-    return DaemonInfo(
-        height=status["height"],
-        pending=status["pending"],
-        agreement=_consensus(status["agreement"]),
-        peers=tuple(_peer(peer) for peer in status["peers"]),
-        refused=status["refused"],
-        listening=status["listening"],
-        held={name: tuple(keys) for name, keys in status["keys"].items()},
-        version=status["version"],
-        memory_mb=status["memory_mb"],
-        is_training=status.get("job") is not None,
-        silent_until=status.get("silent_until"),
-        silent_because=status.get("silent_because"),
-        halt_at=status.get("halt_at"),
-        halted=bool(status.get("halted")),
-        unfit_because=status.get("unfit_because"),
-        reached_by={peer: tuple(addresses) for peer, addresses in status.get("reached_by", {}).items()},
-        failures=status.get("failures", {}),
-        failing_jobs=status.get("failing_jobs", {}),
-        compute_error=status.get("compute_error"),
-        cluster=status.get("cluster"),
-        unfit_tasks=status.get("unfit_tasks", {}),
-    )
-
-
-def _consensus(consensus: dict[str, Any] | None) -> ConsensusInfo | None:
-    if consensus is None:
-        return None
-    lists = {name: tuple(consensus[name]) for name in ("members", "prepared", "committed")}
-    return ConsensusInfo(**{**consensus, **lists})
-
-
-def _peer(peer: dict[str, Any]) -> PeerInfo:
-    conduct = peer.get("conduct") or {}
-    return PeerInfo(
-        org=peer["org"],
-        connected=peer["connected"],
-        height=peer["height"],
-        dialled=peer.get("dialled"),
-        since_s=peer.get("since_s"),
-        heard_s=peer.get("heard_s"),
-        clock_ahead_ms=peer.get("clock_ahead_ms"),
-        version=peer.get("version"),
-        software=peer.get("software"),
-        failure=peer.get("failure"),
-        refused=peer.get("refused", {}),
-        faults=conduct.get("faults", 0),
-        dropped=sum(conduct.get("dropped", {}).values()),
-        cuts=conduct.get("cuts", 0),
-        last_reason=conduct.get("last_reason", ""),
-    )
 
 
 def _sha256(der: bytes) -> str:

@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Sequence
 from statistics import median_high, median_low
 
+from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
-from node.app.admin.doctor.snapshot import PeerInfo, Snapshot
+from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.units import counted
 
 CLOCK_MS_OFF = 1_000

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable, Iterator
 
+from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.snapshot import ConsensusInfo, DaemonInfo, Snapshot
+from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.units import counted
 
 ROUNDS_USUAL = 1

@@ -6,8 +6,9 @@ A peer reports its own version. It is used for advice only, and is quoted only i
 import re
 from collections.abc import Iterable, Iterator
 
+from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.snapshot import PeerInfo, Snapshot
+from node.app.admin.doctor.snapshot import Snapshot
 from node.app.common.units import counted
 from node.ledger.protocol import LATEST, RELEASES
 

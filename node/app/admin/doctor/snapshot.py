@@ -4,10 +4,10 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from node import __version__
+from node.app.admin.daemon_status import DaemonInfo
 from node.app.daemon.queries.grants import Exposure
 from node.ledger.protocol import LATEST
 from node.ml.devices import DeviceReport
-from node.operator.shapes import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,78 +132,6 @@ class OutboundInfo:
     """The names of the proxy variables in the environment."""
     lookups: tuple[LookupInfo, ...] = ()
     tunnels: tuple[TunnelInfo, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class PeerInfo:
-    """One peer, as the running daemon sees it."""
-
-    org: str
-    connected: bool
-    height: int | None
-    dialled: bool | None = None
-    since_s: float | None = None
-    heard_s: float | None = None
-    clock_ahead_ms: int | None = None
-    version: int | None = None
-    software: str | None = None
-    failure: str | None = None
-    refused: dict[str, int] = field(default_factory=dict)
-    faults: int = 0
-    dropped: int = 0
-    cuts: int = 0
-    last_reason: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class ConsensusInfo:
-    """The state of consensus on the next block, as the running daemon sees it."""
-
-    height: int
-    round: int
-    proposer: str
-    quorum: int
-    members: tuple[str, ...]
-    wanted: bool
-    """Whether a block is due."""
-    proposed: bool
-    executed: bool
-    prepared: tuple[str, ...]
-    committed: tuple[str, ...]
-    rounds: dict[str, int]
-    """The highest round in which each member has sent a message for this height."""
-
-
-@dataclass(frozen=True, slots=True)
-class DaemonInfo:
-    """The part of the daemon's status that the doctor examines."""
-
-    height: int
-    pending: int
-    agreement: ConsensusInfo | None
-    peers: tuple[PeerInfo, ...]
-    refused: dict[str, int]
-    listening: int
-    held: dict[str, tuple[str, ...]]
-    """Public keys whose private keys the daemon has loaded, newest first; for tls the certificates' SHA-256."""
-    version: str
-    memory_mb: float
-    silent_until: int | None = None
-    silent_because: str | None = None
-    halt_at: int | None = None
-    halted: bool = False
-    unfit_because: str | None = None
-    reached_by: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """For each peer that probed this member, the addresses at which it could connect."""
-    failures: dict[str, str] = field(default_factory=dict)
-    """The last unexpected error of each daemon component."""
-    is_training: bool = False
-    failing_jobs: dict[str, str] = field(default_factory=dict)
-    """By job id, why this member cannot train in a running job."""
-    compute_error: str | None = None
-    cluster: Cluster | None = None
-    unfit_tasks: dict[str, str] = field(default_factory=dict)
-    """By task id, why the cluster cannot run a waiting task's items."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,8 +23,8 @@ from node.app.formats.modelcard.markup import (
     tag,
 )
 from node.base.documents import read_object
+from node.base.limits import GROUP_IDS
 from node.ledger.audit.job_record import DataUse, JobRecord
-from node.ledger.contracts.privacy import GROUP_IDS
 from node.ledger.contracts.training import Rule
 from node.ledger.contracts.training.types import Proposed
 from node.ml.accounting import cost_of, epsilon_of

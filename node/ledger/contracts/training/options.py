@@ -48,7 +48,7 @@ class JobOptions:
     privacy_cost: int | None = None
     """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
     privacy_unit: str | None = None
-    """What identifies the persons that the cost is for: a column, or `privacy.GROUP_IDS`. None for rows."""
+    """What identifies the persons that the cost is for: a column, or `limits.GROUP_IDS`. None for rows."""
     start_with: int | None = None
     """The number of approvals with which the proposer may start the job; None if it needs all."""
     study: Digest | None = None

@@ -1,6 +1,6 @@
 """`propose-job`, which replaces the `propose*` methods from protocol version 3 on. They remain for older clients."""
 
-from node.ledger.contracts import privacy
+from node.base.limits import UNIT_CHARACTERS_MAX, is_unit
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_with_early_start
 from node.ledger.contracts.training.exact import propose_exact
@@ -19,10 +19,10 @@ def propose_job(context: Context, call: ProposeJob) -> None:
     proposal = aggregation_terms(call.terms, options)
     if options.study is not None:
         raise Rejected("bad-terms", "a job cannot name a study; ask a query with `studies.ask`")
-    if options.privacy_unit is not None and (options.privacy_cost is None or not privacy.is_unit(options.privacy_unit)):
+    if options.privacy_unit is not None and (options.privacy_cost is None or not is_unit(options.privacy_unit)):
         raise Rejected(
             "bad-terms",
-            f"a privacy unit needs a privacy cost, and has 1 to {privacy.UNIT_CHARACTERS_MAX} printable characters",
+            f"a privacy unit needs a privacy cost, and has 1 to {UNIT_CHARACTERS_MAX} printable characters",
         )
     if options.exact:
         propose_exact(context, call.terms, options)

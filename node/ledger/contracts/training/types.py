@@ -3,13 +3,13 @@
 import enum
 from dataclasses import dataclass
 
+from node.base.limits import PARTICIPANTS_MAX as PARTICIPANTS_MAX
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.training.aggregation import Aggregation
 
 NAME_CHARACTERS_MAX = 100
 REASON_CHARACTERS_MAX = 300
 RECIPE_BYTES_MAX = 32 << 10
-PARTICIPANTS_MAX = 64
 ROUNDS_MAX = 100_000
 ROWS_MAX = 10**12
 USED_MAX = 16

@@ -5,20 +5,11 @@ from dataclasses import replace
 import pytest
 
 from node import __version__
+from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo, PeerInfo
 from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.gather import accepted_status, gather, revoked_keys
 from node.app.admin.doctor.releases import PROTOCOL_RELEASE
-from node.app.admin.doctor.snapshot import (
-    CardInfo,
-    ConsensusInfo,
-    DaemonInfo,
-    DiskInfo,
-    FolderInfo,
-    LedgerInfo,
-    PeerInfo,
-    PortInfo,
-    Snapshot,
-)
+from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.common.timestamps import DAY_MS
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, Settings, write_settings

@@ -20,7 +20,7 @@ from node.analytics.reports.format1.inputs import read_analysis
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import save
 from node.analytics.spec.descriptive import Count
-from node.analytics.spec.query import Kind
+from node.analytics.spec.kinds import Kind
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Withheld, encode_state
 from node.app.formats.proven_page import pack

@@ -1,0 +1,5 @@
+"""The kinds of query."""
+
+from typing import Literal
+
+Kind = Literal["count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate"]

@@ -1,0 +1,18 @@
+"""Limits that a member's settings share with the ledger and the sandbox, which are slow to import."""
+
+from typing import Final
+
+from node.base.text import is_text
+
+PARTICIPANTS_MAX = 64
+"""The most participants of a job."""
+QUOTA_MB: Final = 10_240
+"""The default quota of a job's output folder, in MiB."""
+UNIT_CHARACTERS_MAX = 128
+GROUP_IDS = "group_ids"
+"""The unit of a job whose program says what a person is. That is the proposer's code, so no budget can have it."""
+
+
+def is_unit(text: str) -> bool:
+    """Whether a job can have this privacy unit."""
+    return bool(text) and is_text(text, UNIT_CHARACTERS_MAX)
