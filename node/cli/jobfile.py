@@ -29,7 +29,7 @@ from node.ml.selection import resolution_notes
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
     from node.learning.evaluation.dry_run import Boosted, Trial
-    from node.learning.evaluation.metrics import Evaluation
+    from node.ml.metrics import Evaluation
 
 VALUE_BYTES = 4
 FEATURES_SHOWN = 5

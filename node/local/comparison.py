@@ -12,10 +12,10 @@ from statistics import mean
 
 from node.app.formats.tree_job import recipe_with_rounds
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.local.plan import Scenario, Share
+from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
 

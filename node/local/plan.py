@@ -17,8 +17,9 @@ from node.app.formats.program_table import ProgramTable
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
+from node.learning.data.rows import Rows
 from node.learning.data.split import deal, split, write_table
-from node.learning.data.table import Rows, read_table
+from node.learning.data.table import read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import GROUP_IDS, Program, Recipe

@@ -13,9 +13,8 @@ from rich.progress import BarColumn, Progress, TimeElapsedColumn
 from rich.table import Column, Table
 
 from node.app.common.terminal import text_column
-from node.learning.evaluation.metrics import Evaluation
 from node.local.comparison import Comparison
-from node.ml.metrics import format_metric
+from node.ml.metrics import Evaluation, format_metric
 from node.ml.selection import Selection
 from node.operator.shapes import JobSummary, Status
 

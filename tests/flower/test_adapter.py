@@ -15,7 +15,7 @@ from torch import nn
 
 from node.app.formats.jobfile import JobFile
 from node.app.jobs.flower import draft_flower
-from node.learning.data.datasets import PARTITION_VARIABLE
+from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule

@@ -15,8 +15,8 @@ from node.learning.data.ranges import outside_recipe
 from node.learning.data.split import split, write_table
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.metrics import evaluate
 from node.learning.evaluation.predict import score
+from node.learning.metrics.formulas import evaluate
 from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare

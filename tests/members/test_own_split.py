@@ -13,7 +13,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 PROGRAM = """
 import os
 from torch import nn
-from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
+from node.learning.data.rows import PARTITION_VARIABLE
+from node.learning.data.datasets import Placeholders
 
 def build_model(config):
     return nn.Linear(1, 1)

@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from node.learning.data.table import MISSING, Rows
+from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.trees.boosting import Boosting

@@ -34,8 +34,9 @@ from node.app.jobs.draft_text import job_text
 from node.app.jobs.draft_trees import tree_inputs, tree_settings
 from node.base.errors import ExplainedError
 from node.base.text import unsafe_character
+from node.learning.data.parsing import select_rows, survival_labels
 from node.learning.data.survival import times_and_events
-from node.learning.data.table import joined, select_rows, survival_labels
+from node.learning.data.table import joined
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.learning.spec.trees import TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL

@@ -3,7 +3,7 @@
 import numpy as np
 
 from node.learning.data.range_errors import NO_SHARED_CATEGORY
-from node.learning.data.table import MISSING, Rows
+from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Categorical
 from node.learning.spec.open_categories import (
     ADDED_PER_COLUMN_MAX,

@@ -12,14 +12,10 @@ import torch
 
 from node.learning.data.collation import numeric_array
 from node.learning.data.datasets import Examples
+from node.learning.data.rows import Floats
 from node.learning.data.scan import split_batch
-from node.learning.data.table import Floats
-from node.learning.program.loader import (
-    ProgramError,
-    build,
-    program_function,
-    wrap_program_errors,
-)
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import build, program_function, wrap_program_errors
 from node.learning.spec.recipe import Recipe
 
 _PROBE_ROWS_MAX: Final = 8

@@ -10,12 +10,12 @@ import numpy as np
 import torch
 
 from node.learning.data.collation import tensors_in, to_device
-from node.learning.data.datasets import Examples, Indices, consecutive
+from node.learning.data.datasets import Examples, consecutive
 from node.learning.data.epochs import OwnEpochs
 from node.learning.data.features import BLOCK_ROWS, Features, LazyFeatures, Matrix
+from node.learning.data.rows import Floats, Indices
 from node.learning.data.sampling import Batching
 from node.learning.data.scan import describe_examples, rows_not_finite, split_batch
-from node.learning.data.table import Floats
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 

@@ -11,7 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.learning.data.advice import codes_among
-from node.learning.data.table import checked_batches, has_label, open_columns, parse_floats
+from node.learning.data.parsing import has_label, parse_floats
+from node.learning.data.table import checked_batches, open_columns
 from node.learning.spec.columns import Boolean, Categorical, Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError

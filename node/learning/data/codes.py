@@ -9,8 +9,8 @@ import numpy as np
 
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
+from node.learning.data.rows import Floats, Rows, untransformed
 from node.learning.data.survival import times_and_events
-from node.learning.data.table import Floats, Rows, untransformed
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing, Standardization

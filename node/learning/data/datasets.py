@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 import torch
@@ -11,14 +11,11 @@ from torch.utils.data import ChainDataset, ConcatDataset, Dataset, RandomSampler
 
 from node.learning.data.collation import collate, collate_stacked, numeric_array, tensors_in
 from node.learning.data.dataloader import IndexedLoader, Lookup, TrainingLoader
+from node.learning.data.rows import Indices, TargetScaling
 from node.learning.data.sampling import Batching, Sampling
 from node.learning.data.streams import Stream
-from node.learning.program.loader import ProgramError, wrap_program_errors
-
-PARTITION_VARIABLE: Final = "LEPTON_PARTITION"
-"""Environment variable with the member's position among a job's participants, such as 0/4. Unset without a job."""
-
-Indices = np.ndarray[Any, np.dtype[np.int64]]
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import wrap_program_errors
 
 
 class Pairs(Dataset[tuple[Any, Any]]):
@@ -55,16 +52,6 @@ class Placeholders(Dataset[int]):
 
     def __getitem__(self, index: int) -> int:
         return self.training_values.start + index
-
-
-@dataclass(frozen=True, slots=True)
-class TargetScaling:
-    """Standardizes regression targets, and clips them to [low, high]."""
-
-    mean: float
-    scale: float
-    low: float
-    high: float
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -7,10 +7,12 @@ from typing import Any
 import numpy as np
 
 from node.learning.data.dataloader import Draw
-from node.learning.data.datasets import Examples, Indices, set_training
+from node.learning.data.datasets import Examples, set_training
+from node.learning.data.rows import Indices
 from node.learning.data.sampling import Batching
 from node.learning.data.streams import Stream
-from node.learning.program.loader import ProgramError, wrap_program_errors
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import wrap_program_errors
 
 
 class OwnEpochs:

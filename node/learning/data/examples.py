@@ -10,10 +10,10 @@ import pyarrow as pa
 from node.learning.data import table
 from node.learning.data.datasets import concatenate
 from node.learning.data.loading import load_rows
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.data.undeclared import merge_undeclared
+from node.learning.program.errors import ProgramError
 from node.learning.program.instance import restart_program
-from node.learning.program.loader import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.programs.data_watch import watch_opens
 

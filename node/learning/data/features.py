@@ -12,10 +12,10 @@ import numpy as np
 
 from node.learning.data.additions import additions_of
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
-from node.learning.data.datasets import Examples, Indices, TargetScaling
+from node.learning.data.datasets import Examples
 from node.learning.data.dates import date_part
+from node.learning.data.rows import MISSING, Floats, Indices, Rows, TargetScaling
 from node.learning.data.survival import rows_to_hide_among
-from node.learning.data.table import MISSING, Floats, Rows
 from node.learning.spec.columns import PART_SIZES, Date, Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe

@@ -16,8 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.learning.data.persons import with_persons
+from node.learning.data.rows import Mask, Rows
 from node.learning.data.split import split_groups
-from node.learning.data.table import Mask, Rows
 from node.learning.spec.recipe import Latest, Recipe
 from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, column_names, file_source, open_rows, parse_read_as, plain, with_types

@@ -16,17 +16,13 @@ from node.learning.data.collation import collate_stacked
 from node.learning.data.dataloader import TrainingLoader, lookup_of, training_options, worker_options
 from node.learning.data.datasets import Examples, Pairs, Placeholders, combiner, set_training
 from node.learning.data.mixing import alters_examples
+from node.learning.data.rows import Rows
 from node.learning.data.sampling import Sampling
 from node.learning.data.scan import scan
 from node.learning.data.streams import SHUFFLED_STREAM, Stream, Survey, survey
-from node.learning.data.table import Rows
 from node.learning.data.usage_notes import usage_notes
-from node.learning.program.loader import (
-    ProgramError,
-    config_of,
-    program_function,
-    wrap_program_errors,
-)
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import config_of, program_function, wrap_program_errors
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.recipe import Recipe
 

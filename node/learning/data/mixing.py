@@ -9,7 +9,8 @@ import torch
 
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
-from node.learning.program.loader import ProgramError, wrap_program_errors
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import wrap_program_errors
 
 _PROBE_ROWS: Final = 4
 _ATTEMPTS: Final = 8

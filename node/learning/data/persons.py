@@ -15,9 +15,10 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
-from node.learning.data.datasets import Examples, Indices
-from node.learning.data.table import Mask, Rows, read_cells
-from node.learning.program.loader import ProgramError
+from node.learning.data.datasets import Examples
+from node.learning.data.rows import Indices, Mask, Rows
+from node.learning.data.table import read_cells
+from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import GROUP_IDS, Recipe
 from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, file_source, find_person_column, is_na, parse_read_as, plain

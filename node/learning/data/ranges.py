@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from node.learning.data.table import Floats, Rows, transformed
+from node.learning.data.rows import Floats, Rows, transformed
 from node.learning.spec.columns import Numeric
 from node.learning.spec.distribution import differs, format_value
 from node.learning.spec.preprocessing import Preprocessing

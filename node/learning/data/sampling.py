@@ -21,7 +21,7 @@ from torch.utils.data import (
     WeightedRandomSampler,
 )
 
-from node.learning.program.loader import ProgramError
+from node.learning.program.errors import ProgramError
 
 DRAWS_PER_EXAMPLE_MAX: Final = 1000
 """A sampler without a length counts as endless once an epoch has this many draws for each example."""

@@ -9,10 +9,11 @@ import torch
 from blake3 import blake3
 
 from node.learning.data.collation import tensors_in
-from node.learning.data.datasets import Examples, Indices
+from node.learning.data.datasets import Examples
+from node.learning.data.rows import Indices, Rows
 from node.learning.data.streams import Stream
-from node.learning.data.table import Rows
-from node.learning.program.loader import ProgramError, bytes_of
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import bytes_of
 from node.learning.spec.columns import Numeric
 from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 

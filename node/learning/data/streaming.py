@@ -15,20 +15,15 @@ import pyarrow as pa
 
 from node import tables
 from node.learning.data.holdout import held_out_mask
+from node.learning.data.parsing import has_label, parse_rows, select_rows
+from node.learning.data.rows import Codes, Mask, RowNumbers, Rows
 from node.learning.data.table import (
-    Codes,
-    Mask,
-    RowNumbers,
-    Rows,
     checked_batches,
     collect_rows,
-    has_label,
     joined,
     label_columns,
     open_columns,
-    parse_rows,
     require_labels,
-    select_rows,
     with_exclusions,
 )
 from node.learning.data.undeclared import Undeclared

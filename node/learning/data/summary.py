@@ -14,9 +14,9 @@ from node.learning.data.features import require_enough_examples, rows_to_train_o
 from node.learning.data.holdout import split_holdout
 from node.learning.data.persons import notes_on_unit, published_count, with_persons
 from node.learning.data.ranges import outside_recipe
+from node.learning.data.rows import Floats, Rows
 from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
-from node.learning.data.table import Floats, Rows
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Program, Recipe

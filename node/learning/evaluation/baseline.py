@@ -4,11 +4,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from node.base.types import OrgId
-from node.learning.data.datasets import Indices
 from node.learning.data.examples import read_all_rows
 from node.learning.data.features import Features, features_of, labels_of, statistics_of, weights_of
 from node.learning.data.holdout import split_holdout
-from node.learning.data.table import Floats, Rows
+from node.learning.data.rows import Floats, Indices, Rows
 from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.program.seeding import round_secret
 from node.learning.spec.forest_codec import encode_forest

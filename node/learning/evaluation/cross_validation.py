@@ -11,7 +11,7 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.persons import person_indices, with_persons
-from node.learning.data.table import Floats
+from node.learning.data.rows import Floats
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.evaluation.validation import evaluate_rows

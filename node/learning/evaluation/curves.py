@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from node.learning.evaluation.metrics import BINS, Floats, Mask
 from node.learning.evaluation.reports import ROC_POINTS_MAX, CalibrationBin
+from node.learning.metrics.formulas import BINS, Floats, Mask
 
 
 def roc_points(labels: Floats, probabilities: Floats) -> tuple[tuple[float, float], ...]:

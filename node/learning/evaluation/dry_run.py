@@ -22,12 +22,11 @@ from node.learning.data.examples import read_rows
 from node.learning.data.features import lazy_features_of, statistics_of, training_data
 from node.learning.data.holdout import group_hashes, local_test_mask, tuning_mask
 from node.learning.data.persons import person_indices, with_persons
+from node.learning.data.rows import Rows
 from node.learning.data.split import split_groups, split_rows
 from node.learning.data.summary import summarize
 from node.learning.data.survival import times_and_events
-from node.learning.data.table import Rows
 from node.learning.evaluation.baseline import train_rounds
-from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.predict import predict_warnings, probability_warnings
 from node.learning.evaluation.tree_baseline import train_trees
 from node.learning.evaluation.validation import evaluate_rows
@@ -47,6 +46,7 @@ from node.learning.training.private_gradients import FailedRows
 from node.learning.training.start_model import with_start_file
 from node.learning.trees.boosting import length_bound
 from node.learning.trees.importance import importances
+from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision, precision_notes, precision_report
 

@@ -17,7 +17,7 @@ from node.learning.data.codes import code_warnings
 from node.learning.data.examples import check_classes
 from node.learning.data.features import features_of, labels_of, weights_of
 from node.learning.data.holdout import tuning_mask
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.evaluation.baseline import initial_model, train_rounds
 from node.learning.evaluation.reports import (
     MODEL_TITLES,

@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.learning.data.additions import notes_on_unseen
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.preprocessing import Preprocessing

@@ -12,20 +12,21 @@ import pyarrow
 from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import lazy_features_of
+from node.learning.data.rows import Rows
 from node.learning.data.scan import describe_examples
 from node.learning.data.streams import SHUFFLED_STREAM
-from node.learning.data.table import Rows
 from node.learning.evaluation.forest_outputs import forest_outputs, notes_on_categories
-from node.learning.evaluation.metrics import Evaluation
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.validation import evaluate_rows, outputs_on
-from node.learning.program.loader import NoPredictionsError, ProgramError, program_function
+from node.learning.program.errors import NoPredictionsError, ProgramError
+from node.learning.program.loader import program_function
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.model import predict_each
+from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
 

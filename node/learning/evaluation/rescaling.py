@@ -6,7 +6,7 @@ import numpy as np
 import torch
 
 from node.learning.data.features import features_of
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.columns import Numeric
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Perceptron

@@ -7,7 +7,7 @@ import numpy as np
 
 from node.learning.data.codes import check_inputs, suspected_codes
 from node.learning.data.examples import read_rows
-from node.learning.data.table import untransformed
+from node.learning.data.rows import untransformed
 from node.learning.evaluation.reports import JobSplit
 from node.learning.evaluation.scoring import validation_mask
 from node.learning.evaluation.validation import outputs_on

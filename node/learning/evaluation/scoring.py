@@ -18,12 +18,12 @@ from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
 from node.learning.data.persons import is_published_count, with_persons
-from node.learning.data.table import Floats, Mask, Rows
+from node.learning.data.rows import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.forest_outputs import notes_on_categories
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
 from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs, outputs_on
-from node.learning.program.loader import ProgramError
+from node.learning.program.errors import ProgramError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from node.base.types import OrgId
 from node.learning.data.features import statistics_of
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe

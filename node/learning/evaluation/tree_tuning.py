@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.evaluation.reports import MODEL_TITLES, ModelName, Schedule
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import decode_forest, encode_forest

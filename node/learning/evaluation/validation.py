@@ -13,17 +13,12 @@ from torch import nn
 
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
-from node.learning.data.table import Floats, Rows, untransformed
-from node.learning.evaluation.concordance import evaluate_survival
+from node.learning.data.rows import Floats, Rows, untransformed
 from node.learning.evaluation.forest_outputs import forest_outputs
-from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
-from node.learning.program.loader import (
-    ProgramError,
-    config_of,
-    format_names,
-    program_function,
-    wrap_program_errors,
-)
+from node.learning.metrics.concordance import evaluate_survival
+from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import config_of, format_names, program_function, wrap_program_errors
 from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
@@ -33,7 +28,7 @@ from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from
-from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX
+from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
 from node.ml.selection import LOSS, METRIC_NAME
 
 ELEMENTS_MAX: Final = 2**20

@@ -23,7 +23,8 @@ from node.learning.adapter.results import (
     is_offline_error,
     numbers_in,
 )
-from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
+from node.learning.data.datasets import Placeholders
+from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.flower import runtime
 from node.learning.flower.app import (
     APP_FOLDER,
@@ -36,7 +37,7 @@ from node.learning.flower.app import (
     imported,
 )
 from node.learning.flower.arrays import ArrayModule
-from node.learning.program.loader import NoPredictionsError, ProgramError
+from node.learning.program.errors import NoPredictionsError, ProgramError
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ml.ports import LearnerError

@@ -12,7 +12,8 @@ import torch
 from torch import nn
 
 from node.learning.program.devices import place
-from node.learning.program.loader import ProgramError, build, format_names, require_layout, unload_program, variables_of
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import build, format_names, require_layout, unload_program, variables_of
 from node.learning.program.modes import merged_in_forward, overrides_modes, set_mode
 from node.learning.program.snapshot import Snapshot, constants
 from node.learning.spec.preprocessing import Preprocessing

@@ -18,6 +18,7 @@ from torch.nn.modules.instancenorm import _InstanceNorm
 from torch.nn.parameter import is_lazy
 
 from node.learning.program.catalog import source_to_run
+from node.learning.program.errors import ProgramError
 from node.learning.program.helpers import is_helper
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import Preprocessing, width_of
@@ -31,14 +32,6 @@ _VARIANCE_MIN: Final = 1e-30
 _NAMES_SHOWN_MAX: Final = 3
 _constant_buffers: Final[WeakKeyDictionary[nn.Module, set[str]]] = WeakKeyDictionary()
 """For each model, the buffers that cannot be averaged: empty, sparse or not finite ones, such as a mask with -inf."""
-
-
-class ProgramError(LearnerError):
-    """A program lacks a required function, raised an exception or returned an invalid value."""
-
-
-class NoPredictionsError(LearnerError):
-    """A program cannot predict by design, so its author has nothing to fix."""
 
 
 def variables_of(recipe: Recipe) -> dict[str, Any]:

@@ -11,8 +11,9 @@ import torch
 
 from node.learning.adapter.results import numbers_in
 from node.learning.adapter.stand_in import StandIn
-from node.learning.data.datasets import PARTITION_VARIABLE, Placeholders
-from node.learning.program.loader import NoPredictionsError
+from node.learning.data.datasets import Placeholders
+from node.learning.data.rows import PARTITION_VARIABLE
+from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import LAYOUT_FILE, SCRIPT_FOLDER, Layout

@@ -10,7 +10,8 @@ import torch
 from torch import nn
 
 from node.learning.data.collation import map_tensors, tensors_in
-from node.learning.program.loader import ProgramError, program_function, wrap_program_errors
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import program_function, wrap_program_errors
 from node.learning.spec.recipe import WITHOUT_LABEL, Program, Recipe
 
 _needs_cast: Final[WeakSet[nn.Module]] = WeakSet()

@@ -7,7 +7,8 @@ from typing import Any
 import torch
 from torch import nn
 
-from node.learning.program.loader import ProgramError, program_function, wrap_program_errors
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import program_function, wrap_program_errors
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.learning.training.cox import cox_loss

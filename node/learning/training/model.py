@@ -18,13 +18,13 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from node.learning.data.batches import Batches, inputs_by_row, inputs_in_order
 from node.learning.data.collation import tensors_in
-from node.learning.data.datasets import Examples, Indices
+from node.learning.data.datasets import Examples
 from node.learning.data.features import Features, LazyFeatures
-from node.learning.data.table import Floats, Rows, untransformed
+from node.learning.data.rows import Floats, Indices, Rows, untransformed
 from node.learning.program.devices import place
+from node.learning.program.errors import ProgramError
 from node.learning.program.instance import instance_of
 from node.learning.program.loader import (
-    ProgramError,
     build,
     config_of,
     load_tensors,

@@ -13,9 +13,8 @@ import torch
 from torch import nn
 
 from node.learning.data.batches import Batches
-from node.learning.data.datasets import Indices
 from node.learning.data.holdout import HOLDOUT_DIVISOR
-from node.learning.data.table import Floats
+from node.learning.data.rows import Floats, Indices
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe

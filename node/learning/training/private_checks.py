@@ -18,9 +18,10 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from node.learning.data.batches import Batches
 from node.learning.data.collation import tensors_in
 from node.learning.data.persons import NO_GROUP_IDS
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.program.devices import place
-from node.learning.program.loader import ProgramError, format_names, program_function
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import format_names, program_function
 from node.learning.program.modes import training_mode
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import width_of

@@ -5,8 +5,7 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 import torch
 
-from node.learning.data.datasets import Indices
-from node.learning.data.table import Floats
+from node.learning.data.rows import Floats, Indices
 
 
 class PersonGroups:

@@ -8,7 +8,7 @@ import torch
 from torch import nn
 from torch.optim.optimizer import Optimizer, register_optimizer_step_pre_hook
 
-from node.learning.program.loader import ProgramError
+from node.learning.program.errors import ProgramError
 
 
 class ProximalTerm:

@@ -8,7 +8,8 @@ import safetensors.torch
 import torch
 
 from node.base.documents import read_object
-from node.learning.program.loader import ProgramError, format_names
+from node.learning.program.errors import ProgramError
+from node.learning.program.loader import format_names
 
 _EXTRA: Final = "extra_state"
 """The key in the safetensors metadata whose JSON has the entries that are not tensors."""

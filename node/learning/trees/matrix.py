@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from node.learning.data.additions import rows_have
 from node.learning.data.dates import date_part
-from node.learning.data.table import MISSING, Rows
+from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Boolean, Categorical, Column
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import Recipe

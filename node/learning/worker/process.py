@@ -20,14 +20,13 @@ from typing import Any, Final
 import torch
 
 from node.learning.data.code_scan import ErrorWithCodes, naming_all_codes
-from node.learning.data.datasets import PARTITION_VARIABLE, Indices
 from node.learning.data.examples import read_rows
 from node.learning.data.features import Features, training_data
 from node.learning.data.holdout import split_holdout
 from node.learning.data.persons import person_indices, with_unlabelled
+from node.learning.data.rows import PARTITION_VARIABLE, Floats, Indices, Rows
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.data.summary import summarize
-from node.learning.data.table import Floats, Rows
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, try_job
 from node.learning.evaluation.finetuning import finetune
@@ -38,7 +37,7 @@ from node.learning.evaluation.scoring import report_on
 from node.learning.evaluation.validation import evaluate_rows
 from node.learning.export.state_dict import write_state_dict
 from node.learning.program.devices import describe_device, preferred_device, usable_gpus, why_gpu_unused
-from node.learning.program.loader import ProgramError
+from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import needs_secret_seeds, round_secret
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model

@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.evaluation.metrics import evaluate, evaluate_classes, evaluate_numbers
+from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
 from node.learning.spec.columns import Numeric
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import forest_of

@@ -10,7 +10,7 @@ from threadpoolctl import threadpool_limits
 
 from node.learning.data.dates import date_part
 from node.learning.data.examples import read_all_rows
-from node.learning.data.table import Rows, untransformed
+from node.learning.data.rows import Rows, untransformed
 from node.learning.spec.columns import Date, Numeric
 from node.learning.spec.recipe import Recipe
 

@@ -34,7 +34,7 @@ from rich.console import Console
 
 from node.app.jobs.draft import draft_from_rows
 from node.base.types import Digest, OrgId
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing

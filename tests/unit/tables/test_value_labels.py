@@ -14,8 +14,9 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.app.jobs.draft import draft_from_rows
 from node.learning.data.range_errors import require_ranges
+from node.learning.data.rows import MISSING
 from node.learning.data.summary import summarize
-from node.learning.data.table import MISSING, read_rows, read_table
+from node.learning.data.table import read_rows, read_table
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from node.ml.ports import LearnerError

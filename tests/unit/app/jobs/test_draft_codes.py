@@ -11,7 +11,8 @@ from node.app.formats.jobfile import read_toml
 from node.app.jobs.draft import JobDraftError, draft_from_rows
 from node.cli.main import lepton
 from node.learning.data.codes import suspected_codes
-from node.learning.data.table import MISSING, read_rows
+from node.learning.data.rows import MISSING
+from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 
 AT = np.arange(300)

@@ -8,7 +8,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from node.learning.data.table import UNKNOWN, read_rows
+from node.learning.data.rows import UNKNOWN
+from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.export.onnxfile import write_onnx

@@ -8,7 +8,7 @@ import pytest
 from node.base.types import OrgId
 from node.learning.data import features as features_module
 from node.learning.data.features import BLOCK_ROWS, LazyFeatures, statistics_of, training_data
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.evaluation.baseline import train_rounds
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine

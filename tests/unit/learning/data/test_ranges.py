@@ -10,7 +10,7 @@ import pytest
 
 from node.base.types import OrgId
 from node.learning.data.ranges import outside_model, outside_recipe
-from node.learning.data.table import Rows, transformed
+from node.learning.data.rows import Rows, transformed
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.learning.spec.distribution import NOTES_MAX, distribution_warnings

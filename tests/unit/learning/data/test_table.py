@@ -11,7 +11,8 @@ import pyarrow.parquet
 import pytest
 
 from node.learning.data.features import features_of, statistics_of
-from node.learning.data.table import MISSING, UNKNOWN, Rows, read_rows
+from node.learning.data.rows import MISSING, UNKNOWN, Rows
+from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.recipe import Recipe

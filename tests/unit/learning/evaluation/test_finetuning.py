@@ -20,11 +20,11 @@ from node.learning.data.holdout import group_hashes, held_out_mask, tuning_mask
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.finetuning import finetune
-from node.learning.evaluation.metrics import evaluate, evaluate_classes
 from node.learning.evaluation.predict import judge
 from node.learning.evaluation.reports import ROC_POINTS_MAX, JobSplit, Search
 from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import report_on
+from node.learning.metrics.formulas import evaluate, evaluate_classes
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing

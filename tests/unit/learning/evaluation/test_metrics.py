@@ -6,7 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from sklearn.metrics import accuracy_score, f1_score, log_loss, roc_auc_score
 
-from node.learning.evaluation.metrics import Evaluation, evaluate, evaluate_classes, evaluate_numbers
+from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
+from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
 

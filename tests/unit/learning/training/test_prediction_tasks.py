@@ -13,8 +13,8 @@ from sklearn.preprocessing import StandardScaler
 from node.learning.data.features import rows_to_train_on
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.metrics import evaluate_classes, evaluate_numbers
 from node.learning.evaluation.predict import columns_of, judge, predict
+from node.learning.metrics.formulas import evaluate_classes, evaluate_numbers
 from node.learning.spec.job import JobSpec
 from node.learning.worker.process import Worker
 from node.ml.ports import LearnerError

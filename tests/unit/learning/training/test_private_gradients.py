@@ -11,7 +11,7 @@ from torch.utils.checkpoint import checkpoint
 
 from node.learning.data.batches import Batches
 from node.learning.data.datasets import Examples, Pairs
-from node.learning.data.table import Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.losses import loss_function

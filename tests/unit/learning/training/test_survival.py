@@ -16,11 +16,11 @@ from node.learning.data.features import statistics_of, training_data
 from node.learning.data.summary import summarize
 from node.learning.data.survival import signed_times, times_and_events
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.concordance import concordance_index, evaluate_survival
 from node.learning.evaluation.cross_validation import evaluate_fold
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import columns_of, judge, predict
 from node.learning.export.onnxfile import write_onnx
+from node.learning.metrics.concordance import concordance_index, evaluate_survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine

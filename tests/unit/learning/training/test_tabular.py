@@ -12,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.learning.data.features import features_of, statistics_of, training_data
-from node.learning.data.table import Rows, read_rows
+from node.learning.data.rows import Rows
+from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline, train_rounds
 from node.learning.export.onnxfile import write_onnx
 from node.learning.export.state_dict import write_state_dict

@@ -8,8 +8,6 @@ import numpy as np
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
-__all__ = ["Evaluation", "evaluate", "evaluate_classes", "evaluate_numbers"]
-
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 Mask = np.ndarray[Any, np.dtype[np.bool_]]
 

@@ -1,0 +1,1 @@
+"""Computes metrics from labels and predictions, for every kind of model."""
