@@ -14,12 +14,13 @@ from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.common.terminal import text_column
 from node.app.common.units import counted
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
+from node.base.limits import GROUP_IDS
 from node.cli.common import Json, call_member, console, print_json, print_table
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import GROUP_IDS, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from node.app.folder.data_links import link_folder
 from node.app.formats.jobfile import JobFile, read_job_file, with_program
 from node.app.formats.program_table import ProgramTable
+from node.base.limits import GROUP_IDS
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
@@ -22,7 +23,7 @@ from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import GROUP_IDS, Program, Recipe
+from node.learning.spec.recipe import Program, Recipe
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names

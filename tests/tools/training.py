@@ -29,7 +29,7 @@ from node.engine.training import EgressPolicy, TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import State
-from node.learning.spec.job import FEDAVG
+from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     TRAINING,

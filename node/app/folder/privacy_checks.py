@@ -7,7 +7,8 @@ from typing import BinaryIO
 
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
-from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.families import FEDAVG
+from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
 from node.learning.spec.recipe import Privacy
 from node.ledger.contracts.training import JobView

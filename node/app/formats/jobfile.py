@@ -29,9 +29,11 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.output_links import require_no_output_link
 from node.base.types import OrgId, is_org_id
+from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import CLASSES_MIN, INITIAL_ARRAYS, UNUSED_TRAINING, PrivacySettings, Recipe, Training
+from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings, Recipe, Training
+from node.learning.spec.recipe_checks import CLASSES_MIN
 from node.learning.spec.size import require_size
 from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX

@@ -18,7 +18,8 @@ from node.base.types import OrgId
 from node.engine.exchange import Served
 from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import ModelRequest
-from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.families import FEDAVG
+from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.privacy import describe_unit

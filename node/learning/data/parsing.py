@@ -21,10 +21,10 @@ from node.learning.data.rows import MISSING, UNKNOWN, Codes, Floats, Mask, RowNu
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
 from node.learning.spec.columns import Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.families import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
-from node.learning.spec.trees import WEIGHT_MAX, WEIGHT_MIN
 from node.ml.ports import LearnerError
 from node.tables import (
     as_text,

@@ -15,11 +15,12 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
+from node.base.limits import GROUP_IDS
 from node.learning.data.datasets import Examples
 from node.learning.data.rows import Indices, Mask, Rows
 from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
-from node.learning.spec.recipe import GROUP_IDS, Recipe
+from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, file_source, find_person_column, is_na, parse_read_as, plain
 from node.tables.normalization import normalize_text

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any, Final
 
-from node.learning.spec.recipe import GROUP_IDS, Program, Recipe
+from node.base.limits import GROUP_IDS
+from node.learning.spec.recipe import Program, Recipe
 
 HOOK_PARAMETERS: Final = {
     "collate": ("examples",),

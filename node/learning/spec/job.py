@@ -15,6 +15,7 @@ from pydantic import ValidationError
 from node.base.documents import read_json
 from node.base.errors import describe_errors
 from node.base.text import unsafe_character
+from node.learning.spec.families import FAMILIES, FEDAVG, TABULAR, Family, family_of_kind
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.recipe import (
     RECIPE_BYTES_MAX,
@@ -26,13 +27,11 @@ from node.learning.spec.recipe import (
     Training,
     canonical_json,
 )
-from node.learning.spec.trees import NOT_FOR_TREES, TREES, Trees
+from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
 from node.programs.bundle import SOURCE_BYTES_MAX
 
-FEDAVG: Final = "fedavg"
-"""The algorithm of a recipe that names none."""
 SPECS_CACHED_MAX: Final = 32
 _WITH_SOURCE_BYTES_MAX: Final = 4 * SOURCE_BYTES_MAX
 """Limit on a recipe that includes an off-ledger source, which JSON escapes."""
@@ -85,19 +84,26 @@ class JobSpec:
     def algorithm(self) -> str:
         """The name of the algorithm that runs the job. It may be one that this release doesn't have."""
         name = self._fields.get("algorithm")
-        if isinstance(name, str):
-            return name
-        return TREES if isinstance(model := self._fields.get("model"), dict) and model.get("kind") == TREES else FEDAVG
+        return name if isinstance(name, str) else family_of_kind(self._kind).algorithm
+
+    @cached_property
+    def family(self) -> Family:
+        """The family of the model, or `TABULAR` if there is none. An invalid program has no loop of its own."""
+        # A recipe that names the algorithm of a family has that family's restrictions, whatever its model.
+        for family in FAMILIES.values():
+            if FEDAVG != family.algorithm == self._fields.get("algorithm"):
+                return family
+        family = family_of_kind(self._kind) if self.program is None else self.program.family
+        return family if family.algorithm in (FEDAVG, self.algorithm) else TABULAR
 
     @property
     def is_trees(self) -> bool:
-        """Whether the job trains gradient-boosted trees."""
-        return self.algorithm == TREES
+        return self.family.is_exact
 
     @property
     def is_training(self) -> bool:
         """Whether the job trains a model, and so has a `Recipe`."""
-        return self.algorithm in (FEDAVG, TREES)
+        return self.algorithm == self.family.algorithm
 
     @cached_property
     def recipe(self) -> Recipe:
@@ -106,7 +112,7 @@ class JobSpec:
         if not self.is_training:
             raise LearnerError(f"Invalid recipe: the algorithm {self.algorithm[:64]!a} is not supported here.")
         try:
-            return Recipe.model_validate_json(self.encoded, context=self.algorithm)
+            return Recipe.model_validate_json(self.encoded, context=self.family)
         except ValidationError as error:
             raise LearnerError(f"Invalid recipe: {describe_errors(error)}.") from error
 
@@ -123,7 +129,7 @@ class JobSpec:
     @cached_property
     def trees(self) -> Trees | None:
         """The settings of a tree job; None if it is another job, or if they are invalid."""
-        return self._section(Trees, "model") if self.is_trees else None
+        return self._section(Trees, "model") if self.is_training else None
 
     @property
     def tree_loss(self) -> str:
@@ -156,7 +162,7 @@ class JobSpec:
     @property
     def claims_program(self) -> bool:
         """Whether the model is a program, even an invalid one."""
-        return isinstance(model := self._fields.get("model"), dict) and model.get("kind") == "program"
+        return self._kind == "program"
 
     @property
     def claims_start(self) -> bool:
@@ -186,12 +192,12 @@ class JobSpec:
     @property
     def has_own_loop(self) -> bool:
         """Whether the model is a Flower app or a training script."""
-        return self.program is not None and self.program.has_own_loop
+        return self.family.owns_loop
 
     @property
     def is_script(self) -> bool:
         """Whether the model is a training script."""
-        return self.program is not None and self.program.is_script
+        return self.family.is_resident
 
     @property
     def placeholders(self) -> tuple[str, ...]:
@@ -199,13 +205,13 @@ class JobSpec:
 
         Any program can claim to have its own loop, so this never includes training settings that a proposer chose.
         """
-        if self.is_trees:
-            return tuple(name for name in NOT_FOR_TREES if name not in self._fields)
-        if not self.has_own_loop or self._section(Training, "training") != Training.model_validate(UNUSED_TRAINING):
+        if not self.family.owns_loop:
+            return tuple(name for name in self.family.inapplicable if name not in self._fields)
+        if self._section(Training, "training") != Training.model_validate(UNUSED_TRAINING):
             return ()
-        uses_seed = self.is_reproducible and not self.is_script
+        uses_seed = self.is_reproducible and not self.family.is_resident
         has_values = self.has_columns or self._fields.get("label") is not None
-        return ("training", *("seed",) * (not uses_seed), *("columns", "clip") * (not has_values))
+        return ("training", *(() if uses_seed else ("seed",)), *(() if has_values else ("columns", "clip")))
 
     @property
     def has_open_columns(self) -> bool:
@@ -267,6 +273,10 @@ class JobSpec:
         except (ValueError, RecursionError):
             return {}
         return fields if isinstance(fields, dict) else {}
+
+    @property
+    def _kind(self) -> object:
+        return model.get("kind") if isinstance(model := self._fields.get("model"), dict) else None
 
     @property
     def _columns(self) -> list[dict[str, Any]]:

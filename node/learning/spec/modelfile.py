@@ -16,13 +16,13 @@ import numpy as np
 import safetensors.numpy
 
 from node.base.documents import read_object
-from node.learning.spec.fields import DIMENSIONS_MAX
+from node.learning.spec.families import Family
+from node.learning.spec.fields import DIMENSIONS_MAX, Shapes
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import forest_of
 from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
     Preprocessing,
-    Shapes,
     Standardization,
     Tensor,
     pooled_layers,
@@ -56,7 +56,7 @@ def model_header(preprocessing_json: bytes, parameters: bytes) -> bytes:
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
     preprocessing = read_preprocessing(preprocessing_json)
-    if preprocessing.recipe.is_trees:
+    if not preprocessing.recipe.family.has_tensors:
         forest_of(preprocessing, parameters)
         entries = _forest_entries(len(parameters))
     else:
@@ -161,6 +161,11 @@ def open_model(file: bytes) -> tuple[bytes, bytes]:
     return preprocessing_json, parameters
 
 
+def family_of_model(file: bytes) -> Family:
+    """Return the family of a model file. Raises `LearnerError` if the file is invalid."""
+    return _open(file)[1].recipe.family
+
+
 def open_forest(file: bytes) -> tuple[Preprocessing, Forest | None]:
     """Return a model file's preprocessing, and its forest if it is a tree model. Raises `LearnerError`."""
     _, preprocessing, _, forest = _open(file)
@@ -174,7 +179,7 @@ def _open(file: bytes) -> tuple[bytes, Preprocessing, bytes, Forest | None]:
     preprocessing_json = _pop_preprocessing(header)
     preprocessing = read_preprocessing(preprocessing_json)
     parameters = file[start:]
-    if preprocessing.recipe.is_trees:
+    if not preprocessing.recipe.family.has_tensors:
         if header != _forest_entries(len(parameters)):
             raise LearnerError("The model file is truncated, or has other tensors than its trees.")
         return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, parameters)

@@ -14,21 +14,16 @@ from pydantic import Field, ValidationError, model_validator
 
 from node.base.errors import describe_errors
 from node.learning.spec.columns import PART_SIZES, Categorical, Column, Date, Numeric
-from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, StrictModel
+from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Shapes, StrictModel
 from node.learning.spec.open_categories import are_valid_additions
-from node.learning.spec.recipe import PARAMETERS_MAX, Logistic, Program, Recipe, Sha256, canonical_json
+from node.learning.spec.recipe import PARAMETERS_MAX, Program, Recipe, Sha256, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
-from node.learning.spec.trees import Trees
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.ml.ports import LearnerError
 
 PREPROCESSING_BYTES_MAX: Final = 4 * 1024 * 1024
 POOLED_CHANNELS_MAX: Final = 2**20
 """Limit across all BatchNorm layers. ResNet-50 has 26,560 channels."""
-
-
-Shapes = tuple[tuple[str, tuple[int, ...]], ...]
-"""(name, shape) pairs, sorted by name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +130,7 @@ def _check_tensors(recipe: Recipe, tensors: Shapes) -> None:
 
 
 def layout_of(recipe: Recipe, width: int) -> tuple[Tensor, ...]:
-    """Return a logistic or MLP model's tensors, sorted by name. Raises `ValueError` if the model is too large."""
+    """Return a built-in model's tensors, sorted by name. Raises `ValueError` if the model is too large."""
     tensors = _layers_of(recipe, width)
     length = sum(tensor.length for tensor in tensors)
     if length > PARAMETERS_MAX:
@@ -154,17 +149,9 @@ def declared_length(recipe: Recipe) -> int:
 
 
 def _layers_of(recipe: Recipe, width: int) -> list[Tensor]:
-    if isinstance(recipe.model, Trees):
-        return []
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
-    hidden = () if isinstance(recipe.model, Logistic) else recipe.model.hidden
     encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.columns)
-    widths = (width + encoded, *hidden, max(1, len(recipe.classes)))
-    tensors = []
-    for index, (inputs, outputs) in enumerate(itertools.pairwise(widths)):
-        tensors.append(Tensor(f"layers.{index}.bias", (outputs,)))
-        tensors.append(Tensor(f"layers.{index}.weight", (outputs, inputs)))
-    return tensors
+    return [Tensor(name, shape) for name, shape in recipe.model.shapes(width + encoded, max(1, len(recipe.classes)))]
 
 
 def prepare(recipe: Recipe, scaling: Scaling, tensors: Shapes | None = None) -> Preprocessing:

@@ -2,9 +2,10 @@
 
 from decimal import Context, Decimal
 
+from node.base.limits import GROUP_IDS
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import GROUP_IDS, Recipe
+from node.learning.spec.recipe import Recipe
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:

@@ -5,6 +5,7 @@ rejected.
 """
 
 import hashlib
+import itertools
 import json
 from pathlib import PurePosixPath
 from typing import Annotated, Any, Final, Literal, Self
@@ -18,11 +19,15 @@ from pydantic import (
 )
 from pydantic_core import PydanticKnownError
 
+from node.base.limits import GROUP_IDS
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
-from node.learning.spec.fields import Number, StrictModel, Text
-from node.learning.spec.trees import NOT_FOR_TREES, TREES, TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL, Trees
+from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
+from node.learning.spec.families import TABULAR, Family, family_of_kind
+from node.learning.spec.fields import Number, Shapes, StrictModel, Text
+from node.learning.spec.recipe_checks import check_recipe
+from node.learning.spec.trees import Trees
 from node.ml.accounting import DEFAULT_DELTA, cost_of
-from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
+from node.ml.metrics import C_INDEX
 from node.ml.selection import LOSS, METRIC_NAME
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
@@ -30,7 +35,6 @@ from node.programs.extra_files import CODE_SUFFIXES
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""
 COLUMNS_MAX: Final = 512
-CLASSES_MIN: Final = 2
 DEVICE_VARIABLE: Final = "LEPTON_DEVICE"
 """Environment variable for the worker's device: auto, cpu, cuda or mps."""
 THREADS_VARIABLE: Final = "LEPTON_THREADS"
@@ -48,22 +52,8 @@ PARAMETERS_MAX: Final = 2**28
 StartVersion = Literal[1, 2, 3]
 PLAIN_PYTORCH_VERSION: Final = 3
 """The `Start` version from which programs train as in plain PyTorch."""
-WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
-"""The advice for a program whose examples or outputs do not fit the job's label."""
-INITIAL_ARRAYS: Final = "initial_arrays"
-"""The key in the `config` of a Flower app or a training script that names the extra file with its initial model."""
 UNUSED_TRAINING: Final = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
 """The `training` of a program with its own loop. It has no effect, but earlier releases require it."""
-SCRIPT_NOT_PRIVATE: Final = (
-    "a training script cannot be differentially private, because Lepton must run the training loop to clip each "
-    "example's gradient; remove [privacy], or write a program with build_model and load_data"
-)
-GROUP_IDS: Final = "group_ids"
-"""The `unit` of privacy that means the program's function of this name. It never names a column."""
-SURVIVAL_NOT_PRIVATE: Final = (
-    "a survival job cannot be differentially private, because the Cox loss compares rows with each other, so clipping "
-    "per-row gradients does not bound one row's influence"
-)
 
 
 Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
@@ -75,6 +65,10 @@ class Logistic(StrictModel):
     """Logistic regression, initialized to zero."""
 
     kind: Literal["logistic"]
+
+    def shapes(self, inputs: int, outputs: int) -> Shapes:
+        """The model's tensors for these numbers of features and outputs."""
+        return _linear_layers(inputs, outputs)
 
 
 class Perceptron(StrictModel):
@@ -88,6 +82,18 @@ class Perceptron(StrictModel):
     """Number of bins in the piecewise-linear encoding of each numeric column (Gorishniy et al. 2022); 0 for none."""
     bins_limit: int = Field(default=3, ge=1, le=100)
     """The bins cover this many standard deviations on each side of the mean."""
+
+    def shapes(self, inputs: int, outputs: int) -> Shapes:
+        """The model's tensors for these numbers of features, including bins, and outputs."""
+        return _linear_layers(inputs, *self.hidden, outputs)
+
+
+def _linear_layers(*widths: int) -> Shapes:
+    return tuple(
+        (f"layers.{index}.{name}", shape)
+        for index, (inputs, outputs) in enumerate(itertools.pairwise(widths))
+        for name, shape in (("bias", (outputs,)), ("weight", (outputs, inputs)))
+    )
 
 
 class Program(StrictModel):
@@ -130,19 +136,17 @@ class Program(StrictModel):
         return [*self.files, *sorted(folders)]
 
     @property
+    def family(self) -> Family:
+        """Whether it is a plain program, or wraps a Flower app or a training script."""
+        return family_of_kind(self.kind, self.config)
+
+    @property
     def has_own_loop(self) -> bool:
-        """Whether it wraps a Flower app or a training script, which reads, splits and trains on the data itself."""
-        return INITIAL_ARRAYS in self.config
+        return self.family.owns_loop
 
     @property
     def is_flower_app(self) -> bool:
-        """Whether it wraps a Flower app."""
-        return self.has_own_loop and not self.is_script
-
-    @property
-    def is_script(self) -> bool:
-        """Whether it wraps a training script."""
-        return self.has_own_loop and "script" in self.config
+        return self.family.has_partitions
 
     @property
     def digest(self) -> str:
@@ -349,136 +353,22 @@ class Recipe(StrictModel):
     @field_validator("training")
     @classmethod
     def _require_training(cls, training: Training, info: ValidationInfo) -> Training:
-        # An invalid model is not in `info.data`, so the context names the algorithm.
-        if training is _NO_TRAINING and not isinstance(info.data.get("model"), Trees) and info.context != TREES:
+        # An invalid model is not in `info.data`, so the context is its family.
+        model = info.data.get("model")
+        family = family_of_kind(model.kind) if model is not None else info.context or TABULAR
+        if training is _NO_TRAINING and "training" not in family.inapplicable:
             raise PydanticKnownError("missing")
         return training
 
     @model_validator(mode="after")
-    def _check_trees(self) -> Self:
-        if not isinstance(self.model, Trees):
-            return self
-        if given := sorted(NOT_FOR_TREES.keys() & self.model_fields_set):
-            raise ValueError(f"{given[0]}: {NOT_FOR_TREES[given[0]]}")
-        if self.privacy is not None:
-            raise ValueError(f"privacy: {TREES_NOT_PRIVATE}; remove [privacy], or choose another model")
-        if isinstance(self.label, Survival):
-            raise ValueError(f'label: {TREES_NOT_SURVIVAL}; use kind = "logistic" or "mlp" for a Cox model')
-        if names := ", ".join(column.name for column in self.numeric if column.transform != "none"):
-            reason = "trees split on the order of an input's values, and predict the label in its own units"
-            raise ValueError(f"transform: {reason}; remove it from {names}")
-        if self.metric is not None and self.metric.name != LOSS:
-            reason = f"members can sum their losses, but not their {self.metric.name}"
-            raise ValueError(f"metric: trees are selected by the validation loss, because {reason}; remove `metric`")
-        if unknown := sorted(set(self.model.class_weights) - set(self.classes)):
-            advice = "; for a 0/1 label, use scale_pos_weight" * isinstance(self.label, str)
-            raise ValueError(f"model: class_weights lists {unknown[0]}, which is not a class of the label{advice}")
-        if not isinstance(self.label, str) and self.model.scale_pos_weight != 1:
-            advice = "for classes, use class_weights" if self.classes else "to weight rows, set `weight` in [recipe]"
-            raise ValueError(f"model: scale_pos_weight requires a 0/1 label; {advice}")
-        return self
-
-    @model_validator(mode="after")
     def _check(self) -> Self:
-        if not self.columns and not isinstance(self.model, Program):
-            raise ValueError("columns: at least one is required, unless the model is a program with load_data")
-        if self.columns and self.label is None:
-            raise ValueError("label: required, unless the model is a program with load_data")
-        names = [column.name for column in self.columns]
-        repeated = sorted({name for name in names if names.count(name) > 1})
-        if repeated:
-            raise ValueError(f"columns: {', '.join(repeated)} declared more than once")
-        if self.label_name in names:
-            raise ValueError(f"columns: the label {self.label_name} cannot also be an input")
-        if self.weight in (*names, self.label_name):
-            raise ValueError(f"weight: {self.weight} cannot also be an input or the label")
-        if unknown := sorted(set(self.training.class_weights) - set(self.classes)):
-            raise ValueError(f"training: class_weights lists {unknown[0]}, which is not a class of the label")
-        if self.classes and len(self.classes) < CLASSES_MIN:
-            raise ValueError(f"label: needs at least {CLASSES_MIN} classes; for a 0/1 label, give only the column name")
-        if self.standardize_targets and not isinstance(self.label, Numeric):
-            raise ValueError("standardize_targets: requires a numeric label")
-        if not isinstance(self.label, str) and self.training.positive_weight != 1:
-            raise ValueError("training: positive_weight requires a 0/1 label")
+        check_recipe(self)
         return self
 
-    @model_validator(mode="after")
-    def _check_open(self) -> Self:
-        if isinstance(self.label, Categorical) and self.label.open:
-            raise ValueError("label: cannot be open; list all classes in `categories`")
-        names = ", ".join(column.name for column in self.columns if isinstance(column, Categorical) and column.open)
-        if names and self.privacy is not None:
-            advice = f"list all categories and remove `open = true` from {names}"
-            raise ValueError(f"privacy: a private job cannot share the names of categories; {advice}")
-        return self
-
-    @model_validator(mode="after")
-    def _check_survival(self) -> Self:
-        if not isinstance(self.label, Survival):
-            return self
-        if self.privacy is not None:
-            raise ValueError(f"privacy: {SURVIVAL_NOT_PRIVATE}")
-        if self.uses_load_data:
-            raise ValueError(f"label: a survival label needs `columns`; with load_data, {WITHOUT_LABEL}")
-        if self.label.event in (self.label.name, self.weight, *(column.name for column in self.columns)):
-            raise ValueError(f"label: the event {self.label.event} cannot also be the time, the weight or an input")
-        return self
-
-    @model_validator(mode="after")
-    def _check_metric(self) -> Self:
-        if self.metric is None:
-            return self
-        if not self.held_out:
-            raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
-        regression = ("r_squared", "mean_error")
-        known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == self.is_classification)]
-        known = [LOSS, C_INDEX] if isinstance(self.label, Survival) else known
-        if not isinstance(self.model, Program) and self.metric.name not in known:
-            raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
-        return self
-
-    @model_validator(mode="after")
-    def _check_privacy(self) -> Self:
-        if self.privacy is None:
-            return self
-        if self.is_script:
-            raise ValueError(f"privacy: {SCRIPT_NOT_PRIVATE}")
-        if unbounded := [column.name for column in self.numeric if column.range is None]:
-            raise ValueError(
-                "privacy: a private job computes no statistics, so every numeric column needs a `range` from public "
-                f"knowledge; add one to {', '.join(unbounded)}"
-            )
-        if isinstance(self.held_out, Latest):
-            raise ValueError(
-                "privacy: with held_out.latest, one row could change which others are trained on; "
-                "set held_out to true, false or a column name"
-            )
-        return self
-
-    @model_validator(mode="after")
-    def _check_unit(self) -> Self:
-        if (unit := self.privacy_unit) is None:
-            return self
-        if self.uses_load_data and unit != GROUP_IDS:
-            raise ValueError(
-                f"privacy: unit cannot name the column {unit}, because the program's load_data decides what an example "
-                f'is; declare `columns` instead, or define group_ids(data, config) and set unit = "{GROUP_IDS}"'
-            )
-        if not self.uses_load_data and unit == GROUP_IDS:
-            raise ValueError(
-                f'privacy: unit = "{GROUP_IDS}" means the function of a program with load_data; name the id column '
-                f"instead, and rename it if it is called {GROUP_IDS}"
-            )
-        if unit == GROUP_IDS and self.is_version_1:
-            raise ValueError(f"privacy: a program with start version 1 has no {GROUP_IDS}; propose it as a new job")
-        if self.unit_column is not None and unit in (self.label_name, self.weight, *(c.name for c in self.columns)):
-            raise ValueError(f"privacy: the unit {unit} cannot also be an input, the label or the weight")
-        if isinstance(self.held_out, str) and self.held_out != self.unit_column:
-            raise ValueError(
-                f"held_out: a split by {self.held_out} could divide a person's rows; set held_out = true, which splits "
-                f"by the privacy unit {unit}"
-            )
-        return self
+    @property
+    def family(self) -> Family:
+        """The family of the model."""
+        return self.model.family if isinstance(self.model, Program) else family_of_kind(self.model.kind)
 
     @property
     def privacy_unit(self) -> str | None:
@@ -493,7 +383,7 @@ class Recipe(StrictModel):
     @property
     def inapplicable(self) -> tuple[str, ...]:
         """The fields that this kind of model doesn't have."""
-        return tuple(NOT_FOR_TREES) if self.is_trees else ()
+        return tuple(self.family.inapplicable)
 
     @property
     def label_name(self) -> str:
@@ -555,7 +445,7 @@ class Recipe(StrictModel):
     @property
     def has_own_loop(self) -> bool:
         """Whether the model is a Flower app or a training script, to which `training` does not apply."""
-        return isinstance(self.model, Program) and self.model.has_own_loop
+        return self.family.owns_loop
 
     @property
     def is_trees(self) -> bool:
@@ -565,7 +455,7 @@ class Recipe(StrictModel):
     @property
     def is_script(self) -> bool:
         """Whether the model is a training script."""
-        return isinstance(self.model, Program) and self.model.is_script
+        return self.family.is_resident
 
     @property
     def uses_load_data(self) -> bool:

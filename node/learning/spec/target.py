@@ -18,7 +18,7 @@ class Target:
 
 def target_of(recipe: Recipe) -> Target:
     """Of two classes, the second is the positive one. Raises `LearnerError` for any other kind of model."""
-    if recipe.label is None or recipe.has_own_loop:
+    if recipe.label is None or recipe.family.owns_loop:
         problem = "is evaluated by its own program"
     elif isinstance(recipe.label, Survival):
         problem = "predicts survival"

@@ -4,25 +4,13 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
-from node.learning.spec.fields import StrictModel, Text
+from node.learning.spec import families
+from node.learning.spec.fields import Shapes, StrictModel, Text
 
-TREES: Final = "trees"
-"""The kind of model, and the name of the algorithm that trains it."""
 DEPTH_MAX: Final = 10
 ESTIMATORS_MAX: Final = 10_000
 WORDS_MAX: Final = 1 << 24
 """The most words in a sum. Every participant holds several copies of them."""
-WEIGHT_MIN: Final = 1e-30
-WEIGHT_MAX: Final = 1e20
-"""The range of sample weights. Within it, the weighted squared errors of any labels fit an exact sum."""
-TREES_NOT_PRIVATE: Final = "trees cannot be differentially private, because they grow from exact sums without noise"
-TREES_NOT_SURVIVAL: Final = "trees cannot predict survival, because the Cox loss compares rows with each other"
-NOT_FOR_TREES: Final = {
-    "clip": "trees don't standardize their inputs, so there is nothing to clip; remove it",
-    "training": "trees have no local training; remove [recipe.training], and put `learning_rate`, `class_weights` and "
-    "`positive_weight` (as `scale_pos_weight`) in [recipe.model]",
-}
-"""The fields that a recipe with trees doesn't have, and why."""
 
 
 class Trees(StrictModel):
@@ -63,3 +51,13 @@ class Trees(StrictModel):
 
     If false, trees grow one at a time as in XGBoost, which takes `max_depth` times as many sums.
     """
+
+    def shapes(self, inputs: int, outputs: int) -> Shapes:
+        """Trees have no tensors."""
+        return ()
+
+
+TREES: Final = "trees"
+NOT_FOR_TREES: Final = families.TREES.inapplicable
+TREES_NOT_PRIVATE: Final = families.TREES.unsupported[families.Feature.PRIVACY].cause
+TREES_NOT_SURVIVAL: Final = families.TREES.unsupported[families.Feature.SURVIVAL].cause

@@ -15,6 +15,7 @@ import torch
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
+from node.base.limits import GROUP_IDS
 from node.learning.data.batches import Batches
 from node.learning.data.collation import tensors_in
 from node.learning.data.persons import NO_GROUP_IDS
@@ -25,7 +26,7 @@ from node.learning.program.loader import format_names, program_function
 from node.learning.program.modes import training_mode
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.preprocessing import width_of
-from node.learning.spec.recipe import GROUP_IDS, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients
 

@@ -32,7 +32,7 @@ from node.edge.telemetry import SystemClock, SystemEntropy
 from node.edge.transport import GrpcTransport, TlsKey
 from node.engine.exchange import Fetcher, Server
 from node.engine.training import TrainingEngine
-from node.learning.spec.job import FEDAVG
+from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
     TRAINING,

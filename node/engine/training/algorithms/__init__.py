@@ -6,7 +6,8 @@ from typing import Final
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.algorithms.trees import Trees
-from node.learning.spec.job import FEDAVG, JobSpec
+from node.learning.spec.families import FEDAVG
+from node.learning.spec.job import JobSpec
 from node.learning.spec.trees import TREES
 from node.ledger.contracts.training import JobView
 from node.ml.ports import Learner, LearnerError

@@ -12,7 +12,8 @@ from node.app.daemon.tracking.history import NAMES_MAX, History, Point, batches
 from node.app.daemon.tracking.mlflow import MlflowError, Run, Server
 from node.app.daemon.tracking.tensorboard import EVENT_FILE, EventFile
 from node.app.folder.settings import Tracking
-from node.learning.spec.recipe import INITIAL_ARRAYS, UNUSED_TRAINING
+from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.recipe import UNUSED_TRAINING
 from node.ledger.contracts.training import JobState
 from node.programs.output_folder import OutputFolder
 from tests.tools.tracking import RECIPE, FakeMlflow, job_view, read_events

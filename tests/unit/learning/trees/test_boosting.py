@@ -12,9 +12,9 @@ import pytest
 from scipy.special import expit, softmax
 from sklearn.metrics import log_loss, root_mean_squared_error
 
+from node.learning.spec.families import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.spec.forest import LEAF, Forest
 from node.learning.spec.forest_codec import encode_forest, encode_tree, forest_of
-from node.learning.spec.trees import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.trees.boosting import Boosting, length_bound, sums_max
 from node.learning.trees.layout import Layout
 from node.learning.trees.prediction import margins
