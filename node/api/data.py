@@ -1,37 +1,31 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
 import re
-import shlex
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
+from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
+from node.api.data_versions import delete_orphans, find_corruption, public_metadata, read_replicas, scan_versions
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import DataSet, ListedDataSet
-from node.api.sharing import Sharing
 from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
-from node.api.tables import Checked, check, registered_schema
+from node.api.tables import Checked, check
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import published_columns, registration
+from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.app.formats.checks.data import description_problems
-from node.app.formats.checks.values import name_problems
 from node.base.types import OrgId
 from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
-    Busy,
-    Content,
-    Damage,
     DuplicateVersion,
     OrphanCleanup,
-    Source,
     Vault,
     Version,
     VersionDamaged,
@@ -39,8 +33,6 @@ from node.edge.vault import (
     redact,
     s3_endpoint,
 )
-from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import view
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
@@ -102,19 +94,6 @@ class Refreshed:
     column_changes: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class _NewVersion:
-    """How a version is to be described and stored."""
-
-    name: str
-    label: str
-    purpose: str
-    place: str | None
-    schema: str | None
-    """The schema's full name, with its version."""
-    holders: Sequence[OrgId]
-
-
 class Data:
     """Data sets. Use `name` for this member's data sets and `owner/name` for others.
 
@@ -146,7 +125,7 @@ class Data:
         selected = records.version(short_name, version)
         files = await run_in_thread(lambda: vault.files(selected))
         return {
-            **_public_metadata(selected),
+            **public_metadata(selected),
             "versions": [stored.number for stored in records.versions(short_name)],
             "sealed_bytes": selected.sealed_bytes,
             "place": redact(selected.place),
@@ -154,7 +133,7 @@ class Data:
             "transaction": None if selected.transaction is None else selected.transaction.hex(),
             "files": len(files),
             "operation": None if selected.received is None else selected.received.operation,
-            "copies": self._read_replicas(selected),
+            "copies": read_replicas(self._session, selected),
         }
 
     async def check(
@@ -233,10 +212,10 @@ class Data:
                 members for `replicas`.
             DoesNotFit: The rows don't match `schema`.
         """
-        new = await self._describe(name, label, purpose, place, schema, replicas)
+        new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
         source = await run_in_thread(lambda: open_source(Path(path)))
-        _require_known_kind(source, (await self._session.client.status())["protocol"])
+        require_known_kind(source, (await self._session.client.status())["protocol"])
         require_none(description_problems(label, purpose, published_columns(source.columns)))
         for note in source.notes:
             self._session.say(note)
@@ -244,7 +223,7 @@ class Data:
             checked = await self.check(path, new.schema, progress=progress)
             if checked.fit.misfits:
                 raise DoesNotFit(Path(path), checked)
-        return (await self._register(vault, source, new, progress))[1]
+        return (await register_version(self._session, vault, source, new, progress))[1]
 
     async def add_query(
         self,
@@ -273,7 +252,7 @@ class Data:
             DoesNotFit: The rows don't match `schema`.
         """
         text = query if isinstance(query, str) and not re.fullmatch(r".*\.sql", query) else read_query_file(Path(query))
-        new = await self._describe(name, label, purpose, place, schema, replicas)
+        new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
         snapshot = await run_query(self._session, source, text, progress)
         with snapshot.file:
@@ -299,9 +278,9 @@ class Data:
         origin = read_origin(vault, latest)
         # This also fails early, before the query, if the daemon isn't running.
         members = await session.require_members(())
-        replicas = [replica for replica in self._read_replicas(latest) if replica["state"] != "dropped"]
+        replicas = [replica for replica in read_replicas(self._session, latest) if replica["state"] != "dropped"]
         holders = sorted({OrgId(replica["holder"]) for replica in replicas if replica["holder"] in members})
-        new = _NewVersion(short_name, latest.label, latest.purpose, latest.place, origin.schema, holders)
+        new = NewVersion(short_name, latest.label, latest.purpose, latest.place, origin.schema, holders)
         snapshot = await run_query(session, origin.source, origin.query, progress)
         with snapshot.file:
             if snapshot.file.digest == origin.digest and latest.transaction is not None:
@@ -317,8 +296,8 @@ class Data:
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks."""
         vault = await self._session.vault()
-        orphans = await run_in_thread(lambda: _delete_orphans(vault))
-        versions, damages = _scan_versions(vault, name)
+        orphans = await run_in_thread(lambda: delete_orphans(vault))
+        versions, damages = scan_versions(vault, name)
         own_prefix = f"{self._session.settings.org}/"
         problems = [
             Problem(damage.data.removeprefix(own_prefix), damage.number, None, damage.reason) for damage in damages
@@ -346,7 +325,7 @@ class Data:
         Its ledger entry and other members' replicas remain.
         """
         session, vault = self._session, await self._session.vault()
-        if (damage := _find_corruption(vault, name, version)) is not None:
+        if (damage := find_corruption(vault, name, version)) is not None:
             session.say(damage.reason)
             session.confirm(
                 Question(
@@ -359,7 +338,9 @@ class Data:
             )
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
-        live_replicas = tuple(replica for replica in self._read_replicas(selected) if replica["state"] != "dropped")
+        live_replicas = tuple(
+            replica for replica in read_replicas(self._session, selected) if replica["state"] != "dropped"
+        )
         warning = (
             "It can then be restored only from other members' replicas." if live_replicas else "This cannot be undone."
         )
@@ -370,18 +351,8 @@ class Data:
             WithdrawalFiles(Folder(session.folder)).add(withdrawal)
         return Removed(selected.number, await run_in_thread(lambda: vault.remove(selected)), live_replicas)
 
-    async def _describe(
-        self, name: str, label: str, purpose: str, place: str | None, schema: str | None, replicas: int
-    ) -> _NewVersion:
-        require_none(name_problems("data set", name))
-        require_none(description_problems(label, purpose))
-        # This also fails early, before any encryption, if the daemon isn't running.
-        holders = await Sharing(self._session).choose_holders(replicas)
-        schema_name = None if schema is None else (await registered_schema(self._session, schema))[0]
-        return _NewVersion(name, label, purpose, place, schema_name, holders)
-
     async def _register_snapshot(
-        self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: _NewVersion, progress: Progress
+        self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: NewVersion, progress: Progress
     ) -> tuple[Version, Outcome]:
         from node.tables import TableSource
 
@@ -398,19 +369,7 @@ class Data:
             if checked.fit.misfits:
                 raise DoesNotFit(table.name, checked, "change the query, and add it with: lepton data add")
         origin = Origin(source, query, new.schema, snapshot.file.digest)
-        return await self._register(vault, stream, new, in_rows, origin.to_bytes())
-
-    async def _register(
-        self, vault: Vault, content: Content, new: _NewVersion, progress: Progress, origin: bytes | None = None
-    ) -> tuple[Version, Outcome]:
-        """Confirm, encrypt and publish a version, and ask for its replicas."""
-        self._session.confirm(Question(_confirmation_fields(new, content)))
-        advance = progress_counter(progress, content.plain_bytes)
-        version = await run_in_thread(lambda: _add(vault, content, new, advance, origin))
-        outcome = await self._session.submit("sharing", "register", registration(version, new.schema))
-        vault.published(version, outcome.transaction)
-        await Sharing(self._session).ask_for_copies(new.name, version.root, new.holders)
-        return version, outcome
+        return await register_version(self._session, vault, stream, new, in_rows, origin.to_bytes())
 
     def _read_uses(self, version: Version) -> Sequence["Use"]:
         # Imported lazily: loads the catalogue of programs.
@@ -420,26 +379,6 @@ class Data:
             return ()
         with closing(SqliteReader(ledger, frozen=True)) as state:
             return tuple(uses_of(state, self._session.settings.org_id, version.data, version.root))
-
-    def _read_replicas(self, version: Version) -> list[dict[str, Any]]:
-        """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""
-        # Imported lazily: the package loads every ledger query.
-        from node.app.daemon.queries.sharing import read_copies
-
-        folder = Folder(self._session.folder)
-        if version.received is not None or not folder.ledger.exists():
-            return []
-        reader = SqliteReader(folder.ledger, frozen=True)
-        try:
-            registered = sharing.versions(view(reader, sharing.NAME), version.data)
-            numbers = [entry.number for entry in registered if entry.commitment == version.root]
-            return [
-                {**replica, "version": number}
-                for number in numbers
-                for replica in read_copies(reader, version.data, number)
-            ]
-        finally:
-            reader.close()
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:
@@ -469,15 +408,6 @@ class DoesNotFit(InvalidArgument):
         self.checked = checked
 
 
-def _find_corruption(vault: Vault, name: str, version: int | None) -> Damage | None:
-    """Return the error in the selected version's metadata, or None if it is intact."""
-    records, short_name = vault.records_of(name)
-    versions, damages = records.look(short_name)
-    numbers = [entry.number for entry in versions] + [entry.number for entry in damages]
-    wanted = version or max(numbers, default=0)
-    return next((damage for damage in damages if damage.number == wanted), None)
-
-
 def _verify_version(vault: Vault, version: Version, progress: Callable[[int], None]) -> list[Problem]:
     name = version.name if version.received is None else version.data
     try:
@@ -486,81 +416,3 @@ def _verify_version(vault: Vault, version: Version, progress: Callable[[int], No
         ]
     except VersionDamaged as error:
         return [Problem(name, version.number, None, str(error))]
-
-
-def _scan_versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damage]]:
-    """Return the intact and the damaged versions of one data set, or of the whole vault."""
-    if name is None:
-        return vault.look()
-    records, short_name = vault.records_of(name)
-    versions, damages = records.look(short_name)
-    return (versions, damages) if versions or damages else ([records.version(short_name)], [])
-
-
-def _delete_orphans(vault: Vault) -> list[OrphanCleanup]:
-    """Delete the orphaned chunks of interrupted commands. Does nothing while another command is adding data."""
-    try:
-        return [orphans for orphans in vault.sweep() if orphans.deleted or orphans.fault]
-    except (Busy, VersionDamaged):
-        # With corrupt metadata, we can't tell which chunks are still referenced.
-        return []
-
-
-def _require_known_kind(source: Source, protocol: int) -> None:
-    if not sharing.is_known_kind(source.kind, protocol):
-        convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
-        raise InvalidArgument(
-            f"a {source.root.suffix} file needs protocol version {sharing.STATISTICAL_KINDS_SINCE}, but the network "
-            f"has {protocol}. Vote for it with lepton network upgrade, or convert it first: {shlex.join(convert)}"
-        )
-
-
-def _add(
-    vault: Vault, content: Content, new: _NewVersion, progress: Callable[[int], None], origin: bytes | None
-) -> Version:
-    """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""
-    now_ms = time.time_ns() // 1_000_000
-    try:
-        return vault.add(
-            content,
-            new.name,
-            label=new.label,
-            purpose=new.purpose,
-            now_ms=now_ms,
-            place=new.place,
-            progress=progress,
-            origin=origin,
-        )
-    except DuplicateVersion as duplicate:
-        stored = vault.records.version(new.name, duplicate.version)
-        if stored.transaction is not None:
-            raise
-        return replace(stored, label=new.label, purpose=new.purpose)
-
-
-def _public_metadata(version: Version) -> dict[str, Any]:
-    """Return the metadata that all members can see."""
-    return {
-        "name": version.name,
-        "version": version.number,
-        "kind": version.kind,
-        "label": version.label,
-        "purpose": version.purpose,
-        "plain_bytes": version.plain_bytes,
-        "chunks": len(version.digests),
-        "fingerprint": version.root.hex(),
-        "columns": [{"name": column.name, "type": column.type} for column in version.columns],
-    }
-
-
-def _confirmation_fields(new: _NewVersion, source: Content) -> tuple[tuple[str, object], ...]:
-    columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)
-    return (
-        ("name", new.name),
-        ("kind", source.kind),
-        ("label", new.label),
-        ("purpose", new.purpose),
-        ("size", f"{source.plain_bytes:,} bytes"),
-        ("columns", columns),
-        ("schema", new.schema),
-    )

@@ -14,8 +14,8 @@ from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.operator import Outcome, topics
+from node.operator.data_shapes import DataSet
 from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
-from node.operator.shapes import DataSet
 
 EPSILON_MIN, EPSILON_MAX = 0.01, 1000
 DELTA_MIN, DELTA_MAX = 1e-30, 0.01

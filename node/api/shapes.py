@@ -1,38 +1,35 @@
 """The types of the JSON documents that the client returns and that commands print with `--json`."""
 
-from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
-from node.operator.shapes import (
+from node.operator.compute_shapes import (
     Account,
-    Aggregation,
-    Agreement,
     Amount,
     Application,
-    Arrival,
-    Boosting,
-    Card,
-    DataGrant,
-    DataSet,
-    FalseSum,
-    Figures,
     ItemFailure,
-    Job,
-    JobSummary,
     Lease,
     Lending,
-    ListedDataSet,
+    Offer,
+    Task,
+    TaskResult,
+)
+from node.operator.data_shapes import Agreement, Arrival, DataGrant, DataSet, ListedDataSet, Request
+from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
+from node.operator.shapes import (
+    Aggregation,
+    Boosting,
+    Card,
+    FalseSum,
+    Figures,
+    Job,
+    JobSummary,
     Membership,
     ModelVersion,
     Motion,
-    Offer,
     OutputFile,
     Outputs,
     Peer,
     Privacy,
-    Request,
     Standing,
     Status,
-    Task,
-    TaskResult,
 )
 from node.operator.study_shapes import QuerySummary, Study, StudyReview, StudySite, StudySummary
 

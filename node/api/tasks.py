@@ -17,7 +17,7 @@ from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome, topics
-from node.operator.shapes import LedgerTask
+from node.operator.compute_shapes import LedgerTask
 
 _BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
 """The Hangul fillers, which count as letters."""

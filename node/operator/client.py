@@ -11,8 +11,9 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.ownership import whose
+from node.operator.data_shapes import Arrival
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
-from node.operator.shapes import Arrival, Job, JobSummary, ModelVersion, Status
+from node.operator.shapes import Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
 from node.operator.topics import Topic

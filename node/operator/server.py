@@ -11,7 +11,8 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
-from node.operator.shapes import Arrival, JobSummary, ModelVersion, Status
+from node.operator.data_shapes import Arrival
+from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
 from node.operator.types import BlockOutcome, OperatorRefusal, Outcome, StudyOptions

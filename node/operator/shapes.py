@@ -1,10 +1,12 @@
 """The types of the JSON documents that the daemon returns and that commands print with `--json`.
 
 Times are ISO 8601 strings in UTC, unless the key ends in `_ms`. Ids and keys are hexadecimal. A document may have
-additional fields. `node.api.shapes` re-exports the public types.
+additional fields. The other `*_shapes` modules have further types, and `node.api.shapes` re-exports the public types.
 """
 
 from typing import Any, TypedDict
+
+from node.operator.compute_shapes import Amount
 
 
 class Link(TypedDict, total=False):
@@ -35,7 +37,7 @@ class Cluster(TypedDict):
     """The workers of a member's Dask scheduler."""
 
     workers: int
-    item_max: "Amount"
+    item_max: Amount
     """The most that one item can use: the size of the smallest worker."""
 
 
@@ -324,114 +326,6 @@ class ModelVersion(TypedDict):
     path: str | None
 
 
-class Request(TypedDict):
-    """A request to use another organisation's data set."""
-
-    id: str
-    data: str
-    requester: str
-    purpose: str
-    operation: str
-    agreement: str | None
-    words: str
-    state: str
-    """waiting, granted, refused, revoked or cancelled."""
-    stands: bool
-    """Whether the grant is currently valid."""
-    why_not: str
-    why: str
-    rule_line: int | None
-    """The line of the owner's contract that decided."""
-    asked: str
-    changed: str
-    sealed_versions: list[int]
-    fetches: int
-
-
-class Agreement(TypedDict):
-    """An agreement on the use of data."""
-
-    id: str
-    title: str
-    state: str
-    """`in force`, or why it is not."""
-    parties: list[str]
-    drafter: str
-    signed: list[dict[str, str]]
-    missing: list[str]
-    """The parties that have not signed."""
-    data: list[str]
-    purposes: list[str]
-    operations: list[str]
-    expires: str
-    expires_ms: int
-    conditions: str
-    withdrawn: dict[str, str] | None
-
-
-class DataSet(TypedDict):
-    """A registered data set."""
-
-    data: str
-    """owner/name."""
-    owner: str
-    commitment: str
-    """The fingerprint of the latest version, which reveals nothing about the rows."""
-    registered_ms: int
-    version: int
-    description: dict[str, Any] | None
-    history: list[dict[str, Any]]
-    authorized: list[str]
-    revoked: list[str]
-    shares: list[dict[str, str]]
-    access: dict[str, dict[str, int]]
-    """For each member, how many of its requests were ever granted (`grants`), and its `fetches`."""
-
-
-class DataGrant(TypedDict):
-    """A granted request for a data set, or an authorization, which the owner gives without a request."""
-
-    id: str
-    data: str
-    recipient: str
-    operation: str
-    """`any` for an authorization."""
-    purpose: str
-    state: str
-    """granted, lapsed, revoked or cancelled."""
-    releases_rows: bool
-    """Whether it allows fetching the data set and its key."""
-    sealed_versions: list[int]
-    """The versions whose keys were shared with the recipient."""
-    fetches: int
-
-
-class ListedDataSet(DataSet):
-    """A registered data set with this member's downloads and grants for it."""
-
-    here: list["Arrival"]
-    grants: list[DataGrant]
-    """Those that this member gave or received."""
-
-
-class Arrival(TypedDict):
-    """A download of another member's data set."""
-
-    fetch: str
-    """The id of the transaction that recorded the fetch."""
-    data: str
-    version: int
-    basis: str
-    operation: str | None
-    state: str
-    """waiting, fetching, here or stopped."""
-    doing: str
-    why: str
-    done: int
-    chunks: int
-    sources: list[str]
-
-
 class Card(TypedDict):
     """An organisation's public keys and addresses."""
 
@@ -487,152 +381,3 @@ class Membership(TypedDict):
     """Accepted changes that are not in force yet."""
     faults: list[dict[str, Any]]
     """Proven equivocations: members that signed two conflicting messages."""
-
-
-class LedgerTask(TypedDict):
-    """A task as the ledger records it."""
-
-    id: str
-    name: str
-    owner: str
-    state: str
-    why: str
-    """Why it was stopped."""
-    proposed: str
-    program: str
-    inputs: str
-    data: list[str]
-    purpose: str
-    items: int
-    taken: int
-    accepted: int
-    item_ms: int
-    runners: dict[str, int]
-    """How many items of each member were accepted."""
-    left_out: dict[str, str]
-    """The excluded members, with the reasons."""
-
-
-class Task(LedgerTask):
-    """A task with its local outcome."""
-
-    error: str | None
-    """As in `TaskResult`. Only the task's owner knows it."""
-
-
-class ItemFailure(TypedDict):
-    """A task item that failed."""
-
-    item: int
-    runner: str
-    why: str
-
-
-class TaskResult(TypedDict):
-    """The result of one of this member's tasks."""
-
-    task: str
-    name: str
-    state: str
-    why: str
-    value: Any
-    """The return value of the program's `combine`."""
-    combining_failed: str | None
-    items: dict[str, int]
-    """The number of items in total (`all`) and that returned a value (`done`)."""
-    failures: list[ItemFailure]
-    runners: dict[str, int]
-    left_out: dict[str, str]
-    failed: int
-    """The number of failed items."""
-    error: str | None
-    """None only if every item gave a value and `combine` succeeded."""
-    unreproducible: bool
-    """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
-
-
-class Amount(TypedDict):
-    """An amount of compute resources."""
-
-    cpu: int
-    memory_mb: int
-    gpu: int
-    storage_mb: int
-
-
-class LedgerOffer(TypedDict):
-    """The resources that a member offers, as the ledger records them."""
-
-    org: str
-    total: Amount
-    free: Amount
-    most: Amount
-    """The limit for a single lease."""
-    length_ms_max: int
-    orgs: list[str]
-    """The eligible members; empty for all."""
-    from_minute: int
-    until_minute: int
-    """With `from_minute`, the daily hours of the offer, in minutes after midnight UTC."""
-    open_now: bool
-    why_not: str | None
-    """Why this member cannot lease from the offer now."""
-    is_possible: bool
-    """Whether the offer's terms admit this member at all."""
-    bandwidth_mbit_s: dict[str, int]
-    """`total`, `free` and `most` (per lease); zeros if the offer has no bandwidth."""
-
-
-class Offer(LedgerOffer):
-    """An offer with the state of the connection to its provider."""
-
-    stale: bool
-    """Whether the provider is disconnected."""
-
-
-class Lease(Amount):
-    """Resources that a provider has reserved for a holder until a deadline."""
-
-    id: str
-    holder: str
-    provider: str | None
-    until: str
-    until_ms: int
-    bandwidth_mbit_s: int
-    """0 if the lease reserves none."""
-    ended_because: str
-
-
-class Application(Lease):
-    """A lease that no provider has granted yet."""
-
-    why_not: dict[str, str | None]
-    """Each provider's reason for not granting it now."""
-    possible: list[str]
-    """The providers whose offers allow it, so that waiting for them can help."""
-
-
-class Account(TypedDict):
-    """The work that a member has provided and consumed."""
-
-    gave: int
-    used: int
-    balance: int
-
-
-class LedgerLending(TypedDict):
-    """`Lending` as the ledger records it, without the state of connections."""
-
-    offers: list[LedgerOffer]
-    leases: list[Lease]
-    waiting: list[Application]
-    accounts: dict[str, Account]
-
-
-class Lending(TypedDict):
-    """The network's offers, leases and accounts."""
-
-    offers: list[Offer]
-    leases: list[Lease]
-    waiting: list[Application]
-    accounts: dict[str, Account]

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from node.operator import privacy_shapes, shapes, study_shapes
+from node.operator import compute_shapes, data_shapes, privacy_shapes, shapes, study_shapes
 
 T = TypeVar("T")
 
@@ -24,22 +24,22 @@ class Topic(Generic[T]):
         return {self.name: query}
 
 
-ACCESS = Topic[list[shapes.Request]]("access")
-AGREEMENTS = Topic[list[shapes.Agreement]]("agreements")
+ACCESS = Topic[list[data_shapes.Request]]("access")
+AGREEMENTS = Topic[list[data_shapes.Agreement]]("agreements")
 CONTRACT = Topic[dict[str, Any]]("contract")
 CONTRACTS = Topic[dict[str, Any]]("contracts")
-GRANTS = Topic[list[shapes.DataGrant]]("grants")
+GRANTS = Topic[list[data_shapes.DataGrant]]("grants")
 IDS = Topic[list[str]]("ids")
 MEMBERSHIP = Topic[shapes.Membership]("membership")
 PRIVACY_BUDGETS = Topic[list[privacy_shapes.LedgerBudget]]("privacy-budgets")
 PRIVACY_CHARGE = Topic[str]("privacy-charge")
 PRIVACY_PRIOR_USE = Topic[privacy_shapes.PriorUse]("privacy-prior-use")
 QUERY = Topic[study_shapes.QuerySummary]("query")
-RESOURCES = Topic[shapes.LedgerLending]("resources")
+RESOURCES = Topic[compute_shapes.LedgerLending]("resources")
 SCHEMA = Topic[dict[str, Any]]("schema")
 SCHEMAS = Topic[list[dict[str, Any]]]("schemas")
-SHARING = Topic[list[shapes.DataSet]]("sharing")
+SHARING = Topic[list[data_shapes.DataSet]]("sharing")
 STUDIES = Topic[list[study_shapes.StudySummary]]("studies")
 STUDY = Topic[study_shapes.Study]("study")
 TASK_BASIS = Topic[str | None]("task-basis")
-TASKS = Topic[list[shapes.LedgerTask]]("tasks")
+TASKS = Topic[list[compute_shapes.LedgerTask]]("tasks")

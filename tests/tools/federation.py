@@ -23,8 +23,8 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.model import train
 from node.learning.training.start_model import with_start_file
+from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX, leaf_values, leaf_width
 from node.ledger.contracts.training.phases import exponent_after
-from node.ledger.contracts.training.types import LEAF_VALUES_MAX, leaf_values, leaf_width
 from node.ledger.contracts.training.weights import weights_of
 from node.ledger.protocol import LATEST
 from node.local.plan import Scenario, Share, job_of

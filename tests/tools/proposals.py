@@ -16,8 +16,8 @@ from node.ledger.contracts.training import (
     ProposeJob,
     named_terms,
 )
+from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
 from node.ledger.contracts.training.proposals import aggregation_terms
-from node.ledger.contracts.training.types import LEAF_VALUES_MAX
 from node.ledger.protocol import LATEST
 
 PLAIN = Aggregation()

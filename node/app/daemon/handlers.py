@@ -44,7 +44,7 @@ from node.ledger.contracts.training import (
 )
 from node.ledger.contracts.training import job as read_job
 from node.ml.ports import LearnerError
-from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, shapes
+from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
 from node.programs.sandbox import sandbox_failure
 
 APPROVAL_WAIT_S = 60.0
@@ -285,11 +285,11 @@ class Backend:
         """The fields of a `DeviceReport`, under this process's restrictions."""
         return asdict(await self._devices.run(trains))
 
-    async def fetch_data(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
+    async def fetch_data(self, data: str, basis: bytes, version: int) -> data_shapes.Arrival:
         """Start or continue to fetch a version of another member's data set. Raises `OperatorRefusal`."""
         return await self._transfers.fetch(data, basis, version)
 
-    async def arrivals(self) -> list[shapes.Arrival]:
+    async def arrivals(self) -> list[data_shapes.Arrival]:
         """Other members' data sets that were fetched, are being fetched, or were stopped."""
         return await self._transfers.arrivals()
 

@@ -14,7 +14,7 @@ from node.ledger.contracts.access import Basis, Fetch, State, store
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
-from node.operator import OperatorRefusal, Outcome, shapes
+from node.operator import OperatorRefusal, Outcome, data_shapes
 
 FETCH_WAIT_S = 60.0
 REPORT_EVERY_S = 0.2
@@ -33,12 +33,12 @@ class Transfers:
         self._engine = engine
         self._submit = submit
 
-    async def arrivals(self) -> list[shapes.Arrival]:
+    async def arrivals(self) -> list[data_shapes.Arrival]:
         """Completed, running and stopped downloads."""
         # The engine's layer cannot import the shapes.
-        return cast("list[shapes.Arrival]", await self._engine.arrivals())
+        return cast("list[data_shapes.Arrival]", await self._engine.arrivals())
 
-    async def fetch(self, data: str, basis: bytes, version: int) -> shapes.Arrival:
+    async def fetch(self, data: str, basis: bytes, version: int) -> data_shapes.Arrival:
         """Start fetching a data set, or return the state of an existing fetch. Raises `OperatorRefusal`.
 
         A completed fetch is repeated if `basis` is another grant's id, which may permit more. No chunk is downloaded

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.training import store
+from node.ledger.contracts.training import state_keys, store
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.exact_types import Ending, Finished
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
@@ -108,13 +108,13 @@ def read_job(ledger: Readable, id_: Digest) -> JobRecord:
     rounds = tuple(record for record in opened if record is not None)
     last = max(record.training_round for record in rounds if record.phase is Phase.CLOSED)
     reports = {number: store.metrics_of(training, id_, number) for number in range(last + 1)}
-    patience = training.load(Patience, store.patience_key(id_))
+    patience = training.load(Patience, state_keys.patience_key(id_))
     return JobRecord(
         id=id_,
         proposed=proposed,
         job=job,
-        result=training.load(Version, store.best_key(id_)) or Version(last, job.model),
-        protection=training.load(AggregationRecord, store.aggregation_key(id_))
+        result=training.load(Version, state_keys.best_key(id_)) or Version(last, job.model),
+        protection=training.load(AggregationRecord, state_keys.aggregation_key(id_))
         or AggregationRecord(Aggregation(), None),
         patience=None if patience is None else patience.rounds,
         rounds=rounds,
@@ -144,7 +144,7 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
     options = _read_options(training, id_)
     if not options.exact or options.study is not None:
         raise Unprovable(f"job {id_.hex()[:16]} is not an exact training job, so it cannot have trained trees")
-    finished = training.load(Finished, store.finished_key(id_))
+    finished = training.load(Finished, state_keys.finished_key(id_))
     last = store.training_round(training, id_, job.training_round)
     is_final = finished is not None and finished.ending is Ending.FINAL
     if job.state is not JobState.DONE or job.model is None or last is None or not is_final:
@@ -164,11 +164,11 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
 
 
 def _read_options(training: View, id_: Digest) -> JobOptions:
-    return parse_options((training.load(NamedTerms, store.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
+    return parse_options((training.load(NamedTerms, state_keys.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
 
 
 def _read_ended(training: View, id_: Digest) -> tuple[Proposed, Job]:
-    proposed, job = training.load(Proposed, store.proposed_key(id_)), training.load(Job, store.job_key(id_))
+    proposed, job = training.load(Proposed, state_keys.proposed_key(id_)), training.load(Job, state_keys.job_key(id_))
     if proposed is None or job is None:
         raise Unprovable(f"the ledger has no job {id_.hex()}")
     if job.state in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING):

@@ -9,6 +9,7 @@ from node.base.types import Digest
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies import store as studies
 from node.ledger.contracts.studies.types import Study
+from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.options import NamedTerms, parse_options
 from node.ledger.contracts.training.types import Job, JobState, Proposed
@@ -36,8 +37,8 @@ class QueryRecord:
 def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
     """Read a query's records. Raises `Unprovable` unless it is done."""
     jobs, all_studies = View(ledger, training.CONTRACT), View(ledger, studies.CONTRACT)
-    proposed, job = jobs.load(Proposed, training.proposed_key(id_)), jobs.load(Job, training.job_key(id_))
-    options = parse_options((jobs.load(NamedTerms, training.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
+    proposed, job = jobs.load(Proposed, state_keys.proposed_key(id_)), jobs.load(Job, state_keys.job_key(id_))
+    options = parse_options((jobs.load(NamedTerms, state_keys.named_terms_key(id_)) or NamedTerms(())).named, LATEST)
     if proposed is None or job is None or options.study is None:
         raise Unprovable(f"the ledger has no query {id_.hex()}")
     if job.state is not JobState.DONE or job.model is None:

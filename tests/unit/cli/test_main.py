@@ -38,17 +38,23 @@ def test_a_command_loads_no_other_command():
     found = subprocess.run([sys.executable, "-P", "-c", look], capture_output=True, text=True, check=True).stdout
 
     parts = (
+        "basics",
         "boosting",
         "common",
+        "daemon",
         "draft_options",
         "job",
+        "jobactions",
         "jobdraft",
         "jobfile",
+        "joblist",
         "joblogs",
         "joboutputs",
         "jobprotections",
+        "jobshow",
         "jobstatus",
         "jobterms",
+        "jobwatch",
         "lazy_commands",
         "main",
         "metrics",

@@ -11,7 +11,7 @@ from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, grant_refusal, store
 from node.ledger.contracts.contract import View, view
 from node.ledger.messages import refusal_message
-from node.operator import LISTED_MAX, shapes
+from node.operator import LISTED_MAX, data_shapes
 
 _OPEN = (State.WAITING, State.GRANTED)
 """The ledger limits the number of open requests. Closed ones can be made without limit, by asking and cancelling."""
@@ -19,7 +19,7 @@ SCAN_ENTRIES_MAX = 10 * LISTED_MAX
 """The maximum number of entries to scan for a listing."""
 
 
-def read_access(state: StateReader, request: str = "", org: str = "", data: str = "") -> list[shapes.Request]:
+def read_access(state: StateReader, request: str = "", org: str = "", data: str = "") -> list[data_shapes.Request]:
     """Requests, newest first: all, or those by or to the organisation `org`, or those for the data set `data`.
 
     Returns at most `LISTED_MAX`, preferring open requests. `request` is an id prefix that selects one request; raises
@@ -52,7 +52,7 @@ def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
         yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, SCAN_ENTRIES_MAX))
 
 
-def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> shapes.Request:
+def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> data_shapes.Request:
     refusal = grant_refusal(state, id_, time_ms=now_ms(state))
     return {
         "id": id_.hex(),

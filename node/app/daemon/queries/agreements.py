@@ -7,12 +7,12 @@ from node.base.types import Digest
 from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view
-from node.operator import LISTED_MAX, shapes
+from node.operator import LISTED_MAX, data_shapes
 
 IN_FORCE = "in force"
 
 
-def read_agreements(state: StateReader, agreement: str = "") -> list[shapes.Agreement]:
+def read_agreements(state: StateReader, agreement: str = "") -> list[data_shapes.Agreement]:
     """The newest `LISTED_MAX` agreements, newest first, or the only one whose id begins with `agreement`.
 
     Raises `OperatorRefusal` if there is none or several.
@@ -26,7 +26,7 @@ def read_agreements(state: StateReader, agreement: str = "") -> list[shapes.Agre
     return [_agreement(id_, entry, now) for id_, entry in entries_by_id if entry is not None]
 
 
-def _agreement(id_: Digest, agreement: Agreement, now: int) -> shapes.Agreement:
+def _agreement(id_: Digest, agreement: Agreement, now: int) -> data_shapes.Agreement:
     terms, withdrawn = agreement.terms, agreement.withdrawn
     refusal = why_not_in_force(agreement, time_ms=now)
     return {

@@ -16,7 +16,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, State, store
 from node.ledger.contracts.contract import view
-from node.operator import shapes
+from node.operator import data_shapes
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +32,10 @@ class Exposure:
     fetches: int
 
 
-def read_grants(state: StateReader, org: str) -> list[shapes.DataGrant]:
+def read_grants(state: StateReader, org: str) -> list[data_shapes.DataGrant]:
     """The grants that `org` gave or received, valid or ended, sorted by data set and recipient."""
     entries, time_ms = view(state, access.NAME), now_ms(state)
-    grants: list[shapes.DataGrant] = []
+    grants: list[data_shapes.DataGrant] = []
     for id_ in {*newest_requests(entries, org, ""), *_authorization_ids(state, org)}:
         basis = access.basis(state, id_)
         if basis is None or org not in (basis.recipient, data_owner(basis.data)):

@@ -9,13 +9,13 @@ from node.base.ports import StateReader
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.sharing import DataSet, Grant
-from node.operator import LISTED_MAX, shapes
+from node.operator import LISTED_MAX, data_shapes
 
 VERSIONS_LISTED_MAX = 20
 """How many versions of each data set a list contains, newest first."""
 
 
-def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[shapes.DataSet]:
+def read_sharing(state: StateReader, data: str = "", owner: str = "") -> list[data_shapes.DataSet]:
     """The data set `data` (`owner/name`), if it exists; without `data` the newest `LISTED_MAX` data sets, newest first.
 
     `owner` puts up to `LISTED_MAX` data sets of this organisation before the others.
@@ -53,7 +53,7 @@ def read_copies(state: StateReader, data: str, version: int) -> list[dict[str, A
     return sorted([*asked, *dropped], key=lambda copy: str(copy["holder"]))
 
 
-def _data_set(state: StateReader, entries: View, name: str, data: DataSet, versions_max: int) -> shapes.DataSet:
+def _data_set(state: StateReader, entries: View, name: str, data: DataSet, versions_max: int) -> data_shapes.DataSet:
     grants = {key.rsplit("/", 1)[1]: decode(Grant, value) for key, value in entries.scan(f"grant/{name}/")}
     share_entries = islice(entries.scan(f"share/{name}/"), LISTED_MAX)
     shares = [key.removeprefix(f"share/{name}/").split("/") for key, _ in share_entries]

@@ -11,10 +11,10 @@ from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.resources import Amount, Lease, Offer
 from node.ledger.contracts.tasks import Propose, Source, Task
 from node.ledger.messages import refusal_message
-from node.operator import LISTED_MAX, OperatorRefusal, shapes
+from node.operator import LISTED_MAX, OperatorRefusal, compute_shapes
 
 
-def read_tasks(state: StateReader, task: str = "") -> list[shapes.LedgerTask]:
+def read_tasks(state: StateReader, task: str = "") -> list[compute_shapes.LedgerTask]:
     """The newest `LISTED_MAX` tasks, newest first, or the one with this id."""
     entries = view(state, tasks.NAME)
     ids = [task] if task else list(entries.listed("all", LISTED_MAX))
@@ -46,7 +46,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
     )
 
 
-def read_resources(state: StateReader, org: str = "") -> shapes.LedgerLending:
+def read_resources(state: StateReader, org: str = "") -> compute_shapes.LedgerLending:
     """Return offers and their free capacity, leases, pending applications and accounts.
 
     `org` is the caller. Each offer, and each of the caller's applications, says why it can't be granted now.
@@ -72,7 +72,9 @@ def read_resources(state: StateReader, org: str = "") -> shapes.LedgerLending:
     }
 
 
-def _application(entries: View, id_: Digest, entry: Lease, providers: list[OrgId], time_ms: int) -> shapes.Application:
+def _application(
+    entries: View, id_: Digest, entry: Lease, providers: list[OrgId], time_ms: int
+) -> compute_shapes.Application:
     mbit_s = resources.leased_bandwidth(entries, id_)
     return {
         **_lease(entries, id_, entry),
@@ -81,7 +83,7 @@ def _application(entries: View, id_: Digest, entry: Lease, providers: list[OrgId
     }
 
 
-def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> shapes.LedgerOffer:
+def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> compute_shapes.LedgerOffer:
     smallest, bandwidth = _smallest_lease(applicant, offer), resources.offered_bandwidth(entries, provider)
     return {
         "org": provider,
@@ -103,7 +105,7 @@ def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_
     }
 
 
-def _amount(amount: Amount) -> shapes.Amount:
+def _amount(amount: Amount) -> compute_shapes.Amount:
     return {"cpu": amount.cpu, "memory_mb": amount.memory_mb, "gpu": amount.gpu, "storage_mb": amount.storage_mb}
 
 
@@ -112,7 +114,7 @@ def _smallest_lease(org: OrgId, offer: Offer) -> Lease:
     return Lease(org, Amount(1, 1) if offer.most.cpu else Amount(storage_mb=1), 1, 0, 0)
 
 
-def _lease(entries: View, id_: Digest, lease: Lease) -> shapes.Lease:
+def _lease(entries: View, id_: Digest, lease: Lease) -> compute_shapes.Lease:
     return {
         "id": id_.hex(),
         "holder": lease.holder,
@@ -125,7 +127,7 @@ def _lease(entries: View, id_: Digest, lease: Lease) -> shapes.Lease:
     }
 
 
-def _task(state: StateReader, id_: Digest) -> shapes.LedgerTask:
+def _task(state: StateReader, id_: Digest) -> compute_shapes.LedgerTask:
     entries = view(state, tasks.NAME)
     task = tasks.task(entries, id_)
     if task is None:

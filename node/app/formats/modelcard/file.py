@@ -23,6 +23,7 @@ from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit
 from node.ledger.contracts.contract import View
+from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.types import Proposed
 from node.ledger.errors import Unprovable, Untrusted
@@ -96,7 +97,7 @@ class VerifiedCard:
 
 def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobRecord:
     """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
-    proposed = View(ledger, training.CONTRACT).load(Proposed, training.proposed_key(job))
+    proposed = View(ledger, training.CONTRACT).load(Proposed, state_keys.proposed_key(job))
     recipe = {} if proposed is None else recipe_in(proposed)
     if trees.is_trees(recipe):
         return read_exact_job(ledger, job)

@@ -22,7 +22,7 @@ from itertools import accumulate
 
 from node.ledger.contracts.training import JobView, LeafHash
 from node.ledger.contracts.training.aggregation import Aggregation
-from node.ledger.contracts.training.types import EXACT_PADDING_SLOTS, LEAF_VALUES
+from node.ledger.contracts.training.leaves import EXACT_PADDING_SLOTS, LEAF_VALUES
 
 BLOCK_VALUES = 1 << 16
 """Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""

@@ -21,7 +21,8 @@ from node.core.averaging.sum.integers import (
 from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import CommittedUpdate
 from node.core.averaging.sum.masks import Masker
-from node.ledger.contracts.training.types import EXPONENT_MIN, LEAF_VALUES
+from node.ledger.contracts.training.leaves import LEAF_VALUES
+from node.ledger.contracts.training.types import EXPONENT_MIN
 
 
 class Contribution(ABC):

@@ -37,6 +37,7 @@ key                          value
 
 from dataclasses import replace
 
+from node.base.limits import PARTICIPANTS_MAX
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, sharing
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
@@ -72,6 +73,7 @@ from node.ledger.contracts.training.jobs import (
     refuse,
     withdraw,
 )
+from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
 from node.ledger.contracts.training.open_round import awaited_in
 from node.ledger.contracts.training.options import (
     PROPOSE_JOB_SINCE,
@@ -80,6 +82,24 @@ from node.ledger.contracts.training.options import (
     NamedTerm,
     ProposeJob,
     named_terms,
+)
+from node.ledger.contracts.training.payloads import (
+    AggregationTerms,
+    EvaluatedCommit,
+    Have,
+    Late,
+    LeafTerms,
+    Leave,
+    Missing,
+    PassOn,
+    PatientTerms,
+    Prepared,
+    Present,
+    Reduced,
+    Refuse,
+    Stop,
+    Unable,
+    Withdraw,
 )
 from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.proposals import aggregation_terms, propose_job
@@ -128,11 +148,8 @@ from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
     EXPONENT_MIN,
-    LEAF_VALUES_MAX,
-    PARTICIPANTS_MAX,
     REASON_CHARACTERS_MAX,
     ROUNDS_MAX,
-    AggregationTerms,
     Approval,
     Approve,
     Commit,
@@ -140,34 +157,19 @@ from node.ledger.contracts.training.types import (
     Commitment,
     Complaint,
     EarlyCommit,
-    EvaluatedCommit,
-    Have,
     HaveBy,
     JobEvent,
     JobState,
     JobTerms,
-    Late,
     LeafRange,
-    LeafTerms,
-    Leave,
     LeftOut,
-    Missing,
-    PassOn,
-    PatientTerms,
     Phase,
-    Prepared,
     PreparedBy,
-    Present,
-    Reduced,
-    Refuse,
     ReportedMetric,
     RoundMetrics,
-    Stop,
     TrainingRound,
-    Unable,
     Used,
     Version,
-    Withdraw,
     more_than_third,
     quorum,
 )

@@ -3,10 +3,12 @@
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.model_selection import check_metric, record_metric
 from node.ledger.contracts.training.open_round import OpenRound, committed, load_open, load_reported
+from node.ledger.contracts.training.payloads import EvaluatedCommit, Have
 from node.ledger.contracts.training.phases import add_commitment, end_committing
 from node.ledger.contracts.training.refunds import count_commitment
 from node.ledger.contracts.training.rounds import have
-from node.ledger.contracts.training.store import aggregation_of, early_key
+from node.ledger.contracts.training.state_keys import early_key
+from node.ledger.contracts.training.store import aggregation_of
 from node.ledger.contracts.training.types import (
     EXPONENT_MAX,
     EXPONENT_MIN,
@@ -14,8 +16,6 @@ from node.ledger.contracts.training.types import (
     CommitFrom,
     EarlyCommit,
     EarlyCommits,
-    EvaluatedCommit,
-    Have,
     HaveBy,
     Phase,
 )

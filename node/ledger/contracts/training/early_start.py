@@ -9,8 +9,10 @@ from dataclasses import dataclass, replace
 from node.base.types import Digest
 from node.ledger.contracts.contract import Context, Refusal, Rejected
 from node.ledger.contracts.training.jobs import begin, load_job, propose_with_aggregation
-from node.ledger.contracts.training.store import emit, proposed_key, start_with, start_with_key
-from node.ledger.contracts.training.types import AggregationTerms, JobState, LeftOut, StartWith
+from node.ledger.contracts.training.payloads import AggregationTerms
+from node.ledger.contracts.training.state_keys import proposed_key, start_with_key
+from node.ledger.contracts.training.store import emit, start_with
+from node.ledger.contracts.training.types import JobState, LeftOut, StartWith
 from node.ledger.contracts.training.validation import why_not_aggregation
 
 EARLY_START_SINCE = 2

@@ -20,10 +20,11 @@ from node.ledger.contracts.training.exact_types import Finish, Finished
 from node.ledger.contracts.training.jobs import propose_with_leaves
 from node.ledger.contracts.training.open_round import load_reported
 from node.ledger.contracts.training.options import JobOptions
+from node.ledger.contracts.training.payloads import Have, LeafTerms
 from node.ledger.contracts.training.phases import ENDINGS_DIFFER
 from node.ledger.contracts.training.rounds import have
-from node.ledger.contracts.training.store import aggregation_key, finished_key
-from node.ledger.contracts.training.types import AggregationRecord, Have, JobTerms, LeafTerms, Phase
+from node.ledger.contracts.training.state_keys import aggregation_key, finished_key
+from node.ledger.contracts.training.types import AggregationRecord, JobTerms, Phase
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 

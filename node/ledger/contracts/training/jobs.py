@@ -2,57 +2,53 @@
 
 from dataclasses import replace
 
+from node.base.limits import PARTICIPANTS_MAX
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.data_rights import charge_budgets, check_used, refund_budgets
+from node.ledger.contracts.training.leaves import LEAF_VALUES, LEAF_VALUES_MAX
 from node.ledger.contracts.training.open_round import load_open
+from node.ledger.contracts.training.payloads import AggregationTerms, LeafTerms, PatientTerms, Present, Refuse, Withdraw
 from node.ledger.contracts.training.phases import open_round, readmit
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
-from node.ledger.contracts.training.store import (
+from node.ledger.contracts.training.state_keys import (
     aggregation_key,
-    aggregation_of,
-    emit,
-    expected_approvals,
-    forget_query,
     holds_out_key,
-    is_exact,
-    is_query,
     job_key,
     leaves_key,
     patience_key,
     proposed_key,
+)
+from node.ledger.contracts.training.store import (
+    aggregation_of,
+    emit,
+    expected_approvals,
+    forget_query,
+    is_exact,
+    is_query,
 )
 from node.ledger.contracts.training.types import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
     EXPONENT_MAX,
     EXPONENT_MIN,
-    LEAF_VALUES,
-    LEAF_VALUES_MAX,
     NAME_CHARACTERS_MAX,
-    PARTICIPANTS_MAX,
     REASON_CHARACTERS_MAX,
     RECIPE_BYTES_MAX,
     ROUNDS_MAX,
     ROWS_MAX,
     WEIGHT_CAP_PERMILLE_MAX,
     AggregationRecord,
-    AggregationTerms,
     Approval,
     Approve,
     Job,
     JobState,
     JobTerms,
     LeafSize,
-    LeafTerms,
     Patience,
-    PatientTerms,
     Phase,
-    Present,
     Proposed,
-    Refuse,
-    Withdraw,
 )
 from node.ledger.contracts.training.validation import why_not_aggregation
 from node.ledger.contracts.training.weights import weights_of

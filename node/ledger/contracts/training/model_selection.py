@@ -8,16 +8,8 @@ from collections.abc import Mapping
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.store import (
-    aggregation_of,
-    best_key,
-    emit,
-    gain_key,
-    holds_out_key,
-    is_exact,
-    metrics_key,
-    patience_key,
-)
+from node.ledger.contracts.training.state_keys import best_key, gain_key, holds_out_key, metrics_key, patience_key
+from node.ledger.contracts.training.store import aggregation_of, emit, is_exact
 from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
 from node.ml.metrics import STEPS
 from node.ml.selection import LOG_STEPS

@@ -6,15 +6,8 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.refunds import refund_unused_rounds
-from node.ledger.contracts.training.store import (
-    aggregation_of,
-    emit,
-    forget_query,
-    is_exact,
-    job_key,
-    proposed_key,
-    round_key,
-)
+from node.ledger.contracts.training.state_keys import job_key, proposed_key, round_key
+from node.ledger.contracts.training.store import aggregation_of, emit, forget_query, is_exact
 from node.ledger.contracts.training.types import (
     AggregationRecord,
     Job,

@@ -16,7 +16,8 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
-from node.ledger.contracts.training.types import LEAF_VALUES, JobTerms
+from node.ledger.contracts.training.leaves import LEAF_VALUES
+from node.ledger.contracts.training.types import JobTerms
 
 PROPOSE_JOB_SINCE = 3
 NAMED_TERMS_MAX = 64

@@ -6,8 +6,9 @@ from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_
 from node.ledger.contracts.training.exact import propose_exact
 from node.ledger.contracts.training.jobs import propose_with_aggregation
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, ProposeJob, parse_options
-from node.ledger.contracts.training.store import named_terms_key
-from node.ledger.contracts.training.types import AggregationTerms, JobTerms, LeafTerms
+from node.ledger.contracts.training.payloads import AggregationTerms, LeafTerms
+from node.ledger.contracts.training.state_keys import named_terms_key
+from node.ledger.contracts.training.types import JobTerms
 
 
 def propose_job(context: Context, call: ProposeJob) -> None:

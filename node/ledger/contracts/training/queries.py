@@ -17,17 +17,8 @@ from node.ledger.contracts.training.exact_types import (
 )
 from node.ledger.contracts.training.jobs import load_job
 from node.ledger.contracts.training.options import NamedTerms, named_terms
-from node.ledger.contracts.training.store import (
-    asked_by,
-    asked_key,
-    awaited,
-    emit,
-    forget_query,
-    job,
-    job_key,
-    named_terms_key,
-    query_key,
-)
+from node.ledger.contracts.training.state_keys import asked_key, job_key, named_terms_key, query_key
+from node.ledger.contracts.training.store import asked_by, awaited, emit, forget_query, job
 from node.ledger.contracts.training.types import Approval, JobState, JobTerms
 
 END_STEPS = 1_000

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy
 from node.ledger.contracts.contract import Context
-from node.ledger.contracts.training.store import aggregation_of, early_key, spent_rounds_key
+from node.ledger.contracts.training.state_keys import early_key, spent_rounds_key
+from node.ledger.contracts.training.store import aggregation_of
 from node.ledger.contracts.training.types import EarlyCommits, Job, JobTerms
 
 REFUNDS_SINCE = 3

@@ -11,6 +11,18 @@ from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.exact_types import Finish, Stopping
 from node.ledger.contracts.training.open_round import OpenRound, awaited_in, load_open, load_reported
+from node.ledger.contracts.training.payloads import (
+    EvaluatedCommit,
+    Have,
+    Late,
+    Leave,
+    Missing,
+    PassOn,
+    Prepared,
+    Reduced,
+    Stop,
+    Unable,
+)
 from node.ledger.contracts.training.phases import (
     STOPPED,
     close_round,
@@ -25,14 +37,8 @@ from node.ledger.contracts.training.phases import (
 )
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE, Report, decisive_reports, round_quorum
 from node.ledger.contracts.training.ranges import may_relieve
-from node.ledger.contracts.training.store import (
-    early_key,
-    emit,
-    is_query,
-    proposed_key,
-    stopping_key,
-    training_round,
-)
+from node.ledger.contracts.training.state_keys import early_key, proposed_key, stopping_key
+from node.ledger.contracts.training.store import emit, is_query, training_round
 from node.ledger.contracts.training.types import (
     LARGE_MODEL_VALUES_MAX,
     LARGE_MODELS_SINCE,
@@ -42,21 +48,11 @@ from node.ledger.contracts.training.types import (
     CommitFrom,
     Complaint,
     EarlyCommits,
-    EvaluatedCommit,
-    Have,
     HaveBy,
     JobState,
-    Late,
-    Leave,
-    Missing,
-    PassOn,
     Phase,
-    Prepared,
     PreparedBy,
     Proposed,
-    Reduced,
-    Stop,
-    Unable,
     more_than_third,
 )
 from node.ledger.contracts.training.verified_reduction import assign_signers, sign

@@ -18,7 +18,8 @@ from node.ledger.contracts.training.protected_types import (
     UnableToUnmask,
 )
 from node.ledger.contracts.training.rounds import companions, is_model_impossible
-from node.ledger.contracts.training.store import aggregation_of, emit, job_keys, keys_key, share_roots, shares_key
+from node.ledger.contracts.training.state_keys import keys_key, shares_key
+from node.ledger.contracts.training.store import aggregation_of, emit, job_keys, share_roots
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX, HaveBy, Phase
 
 

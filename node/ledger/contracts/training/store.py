@@ -19,10 +19,31 @@ from node.ledger.contracts.training.exact_types import (
     QueryApprovals,
     Stopping,
 )
+from node.ledger.contracts.training.leaves import LEAF_VALUES, leaf_count, leaf_values, leaf_width
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
+from node.ledger.contracts.training.state_keys import (
+    aggregation_key,
+    asked_key,
+    best_key,
+    early_key,
+    false_sums_key,
+    finished_key,
+    holds_out_key,
+    job_key,
+    keys_key,
+    leaves_key,
+    metrics_key,
+    named_terms_key,
+    patience_key,
+    proposed_key,
+    query_key,
+    round_key,
+    shares_key,
+    start_with_key,
+    stopping_key,
+)
 from node.ledger.contracts.training.types import (
-    LEAF_VALUES,
     AggregationRecord,
     Approval,
     Approve,
@@ -41,9 +62,6 @@ from node.ledger.contracts.training.types import (
     StartWith,
     TrainingRound,
     Version,
-    leaf_count,
-    leaf_values,
-    leaf_width,
 )
 from node.ledger.protocol import LATEST
 
@@ -417,111 +435,6 @@ def leaf_values_max(view: View, id_: Digest) -> int:
     """Maximum number of values in one leaf of a job's updates."""
     size = view.load(LeafSize, leaves_key(id_))
     return LEAF_VALUES if size is None else size.values_max
-
-
-def proposed_key(id_: Digest) -> str:
-    """The key of a job's `Proposed` record."""
-    return f"proposed/{id_.hex()}"
-
-
-def job_key(id_: Digest) -> str:
-    """The key of a job's mutable state."""
-    return f"job/{id_.hex()}"
-
-
-def round_key(id_: Digest, number: int) -> str:
-    """The key of a training round. The number is padded, so that keys sort by number."""
-    return f"round/{id_.hex()}/{number:06d}"
-
-
-def metrics_key(id_: Digest, number: int) -> str:
-    """The key of the metrics reported for a round's model."""
-    return f"figures/{id_.hex()}/{number:06d}"
-
-
-def gain_key(id_: Digest) -> str:
-    """The key of the last model that improved on its predecessors."""
-    return f"gain/{id_.hex()}"
-
-
-def best_key(id_: Digest) -> str:
-    """The key of a job's best model."""
-    return f"best/{id_.hex()}"
-
-
-def early_key(id_: Digest) -> str:
-    """The key of the commitments to a job's next training round."""
-    return f"early/{id_.hex()}"
-
-
-def leaves_key(id_: Digest) -> str:
-    """The key of the size of a job's leaves."""
-    return f"leaves/{id_.hex()}"
-
-
-def aggregation_key(id_: Digest) -> str:
-    """The key of a job's aggregation terms."""
-    return f"aggregation/{id_.hex()}"
-
-
-def keys_key(id_: Digest) -> str:
-    """The key of the participants' public keys for a secure job."""
-    return f"keys/{id_.hex()}"
-
-
-def shares_key(id_: Digest, number: int) -> str:
-    """The key of a round's commitments to shares."""
-    return f"shares/{id_.hex()}/{number:06d}"
-
-
-def false_sums_key(id_: Digest) -> str:
-    """The key of a robust job's outvoted reducers."""
-    return f"false-sums/{id_.hex()}"
-
-
-def holds_out_key(id_: Digest) -> str:
-    """The key that exists if a job's participants hold out rows."""
-    return f"holds-out/{id_.hex()}"
-
-
-def patience_key(id_: Digest) -> str:
-    """The key of a job's patience."""
-    return f"patience/{id_.hex()}"
-
-
-def start_with_key(id_: Digest) -> str:
-    """The key of a job's `StartWith`."""
-    return f"start-with/{id_.hex()}"
-
-
-def named_terms_key(id_: Digest) -> str:
-    """The key of a job's `NamedTerms`."""
-    return f"terms/{id_.hex()}"
-
-
-def spent_rounds_key(id_: Digest) -> str:
-    """The key of a private job's `SpentRounds`."""
-    return f"spent-rounds/{id_.hex()}"
-
-
-def stopping_key(id_: Digest) -> str:
-    """The key of an exact job's `Stopping`."""
-    return f"stopping/{id_.hex()}"
-
-
-def finished_key(id_: Digest) -> str:
-    """The key of an exact job's `Finished`."""
-    return f"finished/{id_.hex()}"
-
-
-def query_key(id_: Digest) -> str:
-    """The key of a query's `QueryApprovals`."""
-    return f"query/{id_.hex()}"
-
-
-def asked_key(org: OrgId) -> str:
-    """The key of an analyst's `OpenQueries`."""
-    return f"asked/{org}"
 
 
 def awaited(record: TrainingRound) -> tuple[OrgId, ...]:

@@ -1,9 +1,8 @@
-"""The payloads and records of the training contract."""
+"""The limits and records of the training contract."""
 
 import enum
 from dataclasses import dataclass
 
-from node.base.limits import PARTICIPANTS_MAX as PARTICIPANTS_MAX
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.training.aggregation import Aggregation
 
@@ -22,14 +21,6 @@ EXPONENT_STEP_MAX = 3
 """The largest change of the exponent between rounds, so that a Byzantine member cannot ruin precision at once."""
 PEAK_ABOVE_MAX = 6
 """How far the exponent may follow peaks that only Byzantine members may have declared. Others keep at least 14 bits."""
-LEAF_VALUES = 256
-"""Values in a leaf of a small model: 1 KiB as int32. Very small models don't fill their leaves: see `leaf_width`."""
-EXACT_PADDING_SLOTS = 8
-"""Random slots in each leaf of an exact job. Without them, unmasked counts could be guessed from their sum's root."""
-LEAF_VALUES_MAX = 1 << 14
-"""Values in a leaf of a large model, unless the job sets a lower limit."""
-LEAVES_EACH_MIN = 64
-"""The leaf size doubles until each participant sums at most this many leaves, or the size limit is reached."""
 MODEL_VALUES_MAX = 1 << 28
 LARGE_MODELS_SINCE = 3
 LARGE_MODEL_VALUES_MAX = (1 << 29) + (1 << 24)
@@ -81,37 +72,6 @@ class JobTerms:
 
 
 @dataclass(frozen=True, slots=True)
-class PatientTerms:
-    """`propose-patient`: like `propose`, with early stopping."""
-
-    terms: JobTerms
-    patience: int
-    """The job ends after this many consecutive rounds without improvement."""
-
-
-@dataclass(frozen=True, slots=True)
-class LeafTerms:
-    """`propose-with-leaves`: like `propose`, with a maximum leaf size and optional early stopping."""
-
-    terms: JobTerms
-    leaf_values_max: int
-    """Maximum number of values in one leaf, a power of two. Smaller models have smaller leaves: see `leaf_values`."""
-    patience: int | None
-    holds_out: bool = False
-    """Whether members hold out rows. If so, they evaluate the final model, even if none may publish its metric."""
-
-
-@dataclass(frozen=True, slots=True)
-class AggregationTerms:
-    """`propose-with-aggregation`: like `propose-with-leaves`, with aggregation terms and a privacy cost."""
-
-    proposal: LeafTerms
-    aggregation: Aggregation
-    privacy_cost: int | None = None
-    """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
-
-
-@dataclass(frozen=True, slots=True)
 class AggregationRecord:
     """The stored part of `AggregationTerms`."""
 
@@ -149,29 +109,6 @@ class Approve:
 
 
 @dataclass(frozen=True, slots=True)
-class Refuse:
-    """`refuse`: a participant refuses, which ends the job."""
-
-    job: Digest
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class Withdraw:
-    """`withdraw`: the proposer withdraws a job that not all participants have approved."""
-
-    job: Digest
-
-
-@dataclass(frozen=True, slots=True)
-class Leave:
-    """`leave`: a participant leaves a job that has started."""
-
-    job: Digest
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
 class Commit:
     """`commit`: a member commits to its update, or in training round 0 to its statistics."""
 
@@ -185,15 +122,6 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class EvaluatedCommit:
-    """`commit-judged`: like `commit`, with the base model's metric."""
-
-    commit: Commit
-    figure: int
-    """The score on the caller's held-out rows, in steps (`node.ml.metrics.STEPS`)."""
-
-
-@dataclass(frozen=True, slots=True)
 class CommitFrom:
     """`commit-from`: like `commit`, and names the base model, which the caller has stored.
 
@@ -204,91 +132,6 @@ class CommitFrom:
     base: Digest
     figure: int | None
     """The base model's metric, as in `EvaluatedCommit`; None if it is not published."""
-
-
-@dataclass(frozen=True, slots=True)
-class Stop:
-    """`stop`: the proposer ends a job that has begun. Its result is the best model so far."""
-
-    job: Digest
-
-
-@dataclass(frozen=True, slots=True)
-class Late:
-    """`late`: `member` has shown no progress for one deadline. A member may report itself, to give up at once."""
-
-    job: Digest
-    training_round: int
-    phase: Phase
-    attempt: int
-    member: OrgId
-
-
-@dataclass(frozen=True, slots=True)
-class Missing:
-    """`missing`: the update to which `member` committed cannot be fetched, neither from it nor through others."""
-
-    job: Digest
-    training_round: int
-    attempt: int
-    member: OrgId
-
-
-@dataclass(frozen=True, slots=True)
-class PassOn:
-    """`pass-on`: a reducer that has reported an update as missing passes its ranges to a third member."""
-
-    job: Digest
-    training_round: int
-    attempt: int
-
-
-@dataclass(frozen=True, slots=True)
-class Prepared:
-    """`prepared`: what a member derived from the candidates' statistics."""
-
-    job: Digest
-    attempt: int
-    preparation: Digest
-    model: Digest
-    length: int
-    """Values in the flat model."""
-
-
-@dataclass(frozen=True, slots=True)
-class Unable:
-    """`unable`: the candidates' statistics cannot be combined. All honest members come to the same result."""
-
-    job: Digest
-    attempt: int
-    why: str
-
-
-@dataclass(frozen=True, slots=True)
-class Reduced:
-    """`reduced`: a reducer has summed a range; `root` is the Merkle root of the sum."""
-
-    job: Digest
-    training_round: int
-    attempt: int
-    range_index: int
-    root: Digest
-
-
-@dataclass(frozen=True, slots=True)
-class Have:
-    """`have`: the caller has checked and stored the new model."""
-
-    job: Digest
-    training_round: int
-    model: Digest
-
-
-@dataclass(frozen=True, slots=True)
-class Present:
-    """`present`: a dropped member rejoins the job."""
-
-    job: Digest
 
 
 @dataclass(frozen=True, slots=True)
@@ -502,29 +345,3 @@ def quorum(count: int) -> int:
 def more_than_third(count: int) -> int:
     """The smallest number of members that must include an honest one: floor(c/3) + 1."""
     return count // 3 + 1
-
-
-def leaf_values(length: int, participants: int, most: int = LEAF_VALUES) -> int:
-    """The number of slots per leaf for a model with `length` values.
-
-    Larger models get larger leaves, because hashing many small leaves is much slower.
-    """
-    values = LEAF_VALUES
-    while values < most and values * participants * LEAVES_EACH_MIN < length:
-        values *= 2
-    return values
-
-
-def leaf_width(length: int, participants: int, most: int = LEAF_VALUES, *, exact: bool = False) -> int:
-    """How many values of a model with `length` values each leaf contains.
-
-    Small models are spread over one leaf for each participant. If they had a single leaf, the member that sums it would
-    see every update in full.
-    """
-    slots = leaf_values(length, participants, most) - (EXACT_PADDING_SLOTS if exact else 0)
-    return min(slots, -(-length // participants))
-
-
-def leaf_count(length: int, participants: int, most: int = LEAF_VALUES, *, exact: bool = False) -> int:
-    """The number of leaves of a model with `length` values."""
-    return -(-length // leaf_width(length, participants, most, exact=exact))

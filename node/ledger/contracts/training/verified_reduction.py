@@ -11,10 +11,12 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training.open_round import OpenRound, awaited_in
+from node.ledger.contracts.training.payloads import Reduced
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums
 from node.ledger.contracts.training.ranges import by_span
-from node.ledger.contracts.training.store import emit, false_sums, false_sums_key
-from node.ledger.contracts.training.types import LeafRange, Phase, Reduced
+from node.ledger.contracts.training.state_keys import false_sums_key
+from node.ledger.contracts.training.store import emit, false_sums
+from node.ledger.contracts.training.types import LeafRange, Phase
 
 
 def sign(open_: OpenRound, call: Reduced) -> None:

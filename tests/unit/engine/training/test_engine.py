@@ -17,7 +17,7 @@ from node.ledger.contracts.training import (
     Start,
     Stop,
 )
-from node.ledger.contracts.training.types import LEAF_VALUES
+from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.memory import MemoryState
 from tests.tools.averaging import SEED, encode_update, reduced, result_of, sums_in
 from tests.tools.training import TrainingWorld, open_model

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.base.types import OrgId
-from node.ledger.contracts.training.types import LEAF_VALUES, LEAF_VALUES_MAX, leaf_count, leaf_values
+from node.ledger.contracts.training.leaves import LEAF_VALUES, LEAF_VALUES_MAX, leaf_count, leaf_values
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX, map_ranges, weights_of, without
 
 ROWS = st.lists(st.integers(1, 10**12), min_size=1, max_size=64)

@@ -1,0 +1,109 @@
+"""Adds a version of a data set to the vault and registers it on the ledger."""
+
+import shlex
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from node.api.arguments import require_none
+from node.api.errors import InvalidArgument
+from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
+from node.api.sharing import Sharing
+from node.api.tables import registered_schema
+from node.app.folder.vaults import registration
+from node.app.formats.checks.data import description_problems
+from node.app.formats.checks.values import name_problems
+from node.base.types import OrgId
+from node.edge.vault import (
+    Content,
+    DuplicateVersion,
+    Source,
+    Vault,
+    Version,
+)
+from node.ledger.contracts import sharing
+from node.operator import Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class NewVersion:
+    """How a version is to be described and stored."""
+
+    name: str
+    label: str
+    purpose: str
+    place: str | None
+    schema: str | None
+    """The schema's full name, with its version."""
+    holders: Sequence[OrgId]
+
+
+async def describe_version(
+    session: Session, name: str, label: str, purpose: str, place: str | None, schema: str | None, replicas: int
+) -> NewVersion:
+    """Validate the description of a new version, and choose the holders of its replicas."""
+    require_none(name_problems("data set", name))
+    require_none(description_problems(label, purpose))
+    # This also fails early, before any encryption, if the daemon isn't running.
+    holders = await Sharing(session).choose_holders(replicas)
+    schema_name = None if schema is None else (await registered_schema(session, schema))[0]
+    return NewVersion(name, label, purpose, place, schema_name, holders)
+
+
+async def register_version(
+    session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
+) -> tuple[Version, Outcome]:
+    """Confirm, encrypt and publish a version, and ask for its replicas."""
+    session.confirm(Question(_confirmation_fields(new, content)))
+    advance = progress_counter(progress, content.plain_bytes)
+    version = await run_in_thread(lambda: _add(vault, content, new, advance, origin))
+    outcome = await session.submit("sharing", "register", registration(version, new.schema))
+    vault.published(version, outcome.transaction)
+    await Sharing(session).ask_for_copies(new.name, version.root, new.holders)
+    return version, outcome
+
+
+def require_known_kind(source: Source, protocol: int) -> None:
+    """Raise `InvalidArgument` unless the network's protocol version accepts this kind of file."""
+    if not sharing.is_known_kind(source.kind, protocol):
+        convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
+        raise InvalidArgument(
+            f"a {source.root.suffix} file needs protocol version {sharing.STATISTICAL_KINDS_SINCE}, but the network "
+            f"has {protocol}. Vote for it with lepton network upgrade, or convert it first: {shlex.join(convert)}"
+        )
+
+
+def _add(
+    vault: Vault, content: Content, new: NewVersion, progress: Callable[[int], None], origin: bytes | None
+) -> Version:
+    """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""
+    now_ms = time.time_ns() // 1_000_000
+    try:
+        return vault.add(
+            content,
+            new.name,
+            label=new.label,
+            purpose=new.purpose,
+            now_ms=now_ms,
+            place=new.place,
+            progress=progress,
+            origin=origin,
+        )
+    except DuplicateVersion as duplicate:
+        stored = vault.records.version(new.name, duplicate.version)
+        if stored.transaction is not None:
+            raise
+        return replace(stored, label=new.label, purpose=new.purpose)
+
+
+def _confirmation_fields(new: NewVersion, source: Content) -> tuple[tuple[str, object], ...]:
+    columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)
+    return (
+        ("name", new.name),
+        ("kind", source.kind),
+        ("label", new.label),
+        ("purpose", new.purpose),
+        ("size", f"{source.plain_bytes:,} bytes"),
+        ("columns", columns),
+        ("schema", new.schema),
+    )

@@ -1,0 +1,80 @@
+"""Inspects the versions in the vault: their metadata, damage, orphaned chunks and replicas."""
+
+from typing import Any
+
+from node.api.session import Session
+from node.app.folder.settings import Folder
+from node.edge.storage import SqliteReader
+from node.edge.vault import (
+    Busy,
+    Damage,
+    OrphanCleanup,
+    Vault,
+    Version,
+    VersionDamaged,
+)
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
+
+
+def find_corruption(vault: Vault, name: str, version: int | None) -> Damage | None:
+    """Return the error in the selected version's metadata, or None if it is intact."""
+    records, short_name = vault.records_of(name)
+    versions, damages = records.look(short_name)
+    numbers = [entry.number for entry in versions] + [entry.number for entry in damages]
+    wanted = version or max(numbers, default=0)
+    return next((damage for damage in damages if damage.number == wanted), None)
+
+
+def scan_versions(vault: Vault, name: str | None) -> tuple[list[Version], list[Damage]]:
+    """Return the intact and the damaged versions of one data set, or of the whole vault."""
+    if name is None:
+        return vault.look()
+    records, short_name = vault.records_of(name)
+    versions, damages = records.look(short_name)
+    return (versions, damages) if versions or damages else ([records.version(short_name)], [])
+
+
+def delete_orphans(vault: Vault) -> list[OrphanCleanup]:
+    """Delete the orphaned chunks of interrupted commands. Does nothing while another command is adding data."""
+    try:
+        return [orphans for orphans in vault.sweep() if orphans.deleted or orphans.fault]
+    except (Busy, VersionDamaged):
+        # With corrupt metadata, we can't tell which chunks are still referenced.
+        return []
+
+
+def public_metadata(version: Version) -> dict[str, Any]:
+    """Return the metadata that all members can see."""
+    return {
+        "name": version.name,
+        "version": version.number,
+        "kind": version.kind,
+        "label": version.label,
+        "purpose": version.purpose,
+        "plain_bytes": version.plain_bytes,
+        "chunks": len(version.digests),
+        "fingerprint": version.root.hex(),
+        "columns": [{"name": column.name, "type": column.type} for column in version.columns],
+    }
+
+
+def read_replicas(session: Session, version: Version) -> list[dict[str, Any]]:
+    """Read a version's replicas directly from the ledger file, so that the daemon needn't be running."""
+    # Imported lazily: the package loads every ledger query.
+    from node.app.daemon.queries.sharing import read_copies
+
+    folder = Folder(session.folder)
+    if version.received is not None or not folder.ledger.exists():
+        return []
+    reader = SqliteReader(folder.ledger, frozen=True)
+    try:
+        registered = sharing.versions(view(reader, sharing.NAME), version.data)
+        numbers = [entry.number for entry in registered if entry.commitment == version.root]
+        return [
+            {**replica, "version": number}
+            for number in numbers
+            for replica in read_copies(reader, version.data, number)
+        ]
+    finally:
+        reader.close()

@@ -1,0 +1,152 @@
+"""The types of the daemon's JSON documents about tasks, offers and leases. See `shapes` for the conventions."""
+
+from typing import Any, TypedDict
+
+
+class LedgerTask(TypedDict):
+    """A task as the ledger records it."""
+
+    id: str
+    name: str
+    owner: str
+    state: str
+    why: str
+    """Why it was stopped."""
+    proposed: str
+    program: str
+    inputs: str
+    data: list[str]
+    purpose: str
+    items: int
+    taken: int
+    accepted: int
+    item_ms: int
+    runners: dict[str, int]
+    """How many items of each member were accepted."""
+    left_out: dict[str, str]
+    """The excluded members, with the reasons."""
+
+
+class Task(LedgerTask):
+    """A task with its local outcome."""
+
+    error: str | None
+    """As in `TaskResult`. Only the task's owner knows it."""
+
+
+class ItemFailure(TypedDict):
+    """A task item that failed."""
+
+    item: int
+    runner: str
+    why: str
+
+
+class TaskResult(TypedDict):
+    """The result of one of this member's tasks."""
+
+    task: str
+    name: str
+    state: str
+    why: str
+    value: Any
+    """The return value of the program's `combine`."""
+    combining_failed: str | None
+    items: dict[str, int]
+    """The number of items in total (`all`) and that returned a value (`done`)."""
+    failures: list[ItemFailure]
+    runners: dict[str, int]
+    left_out: dict[str, str]
+    failed: int
+    """The number of failed items."""
+    error: str | None
+    """None only if every item gave a value and `combine` succeeded."""
+    unreproducible: bool
+    """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
+
+
+class Amount(TypedDict):
+    """An amount of compute resources."""
+
+    cpu: int
+    memory_mb: int
+    gpu: int
+    storage_mb: int
+
+
+class LedgerOffer(TypedDict):
+    """The resources that a member offers, as the ledger records them."""
+
+    org: str
+    total: Amount
+    free: Amount
+    most: Amount
+    """The limit for a single lease."""
+    length_ms_max: int
+    orgs: list[str]
+    """The eligible members; empty for all."""
+    from_minute: int
+    until_minute: int
+    """With `from_minute`, the daily hours of the offer, in minutes after midnight UTC."""
+    open_now: bool
+    why_not: str | None
+    """Why this member cannot lease from the offer now."""
+    is_possible: bool
+    """Whether the offer's terms admit this member at all."""
+    bandwidth_mbit_s: dict[str, int]
+    """`total`, `free` and `most` (per lease); zeros if the offer has no bandwidth."""
+
+
+class Offer(LedgerOffer):
+    """An offer with the state of the connection to its provider."""
+
+    stale: bool
+    """Whether the provider is disconnected."""
+
+
+class Lease(Amount):
+    """Resources that a provider has reserved for a holder until a deadline."""
+
+    id: str
+    holder: str
+    provider: str | None
+    until: str
+    until_ms: int
+    bandwidth_mbit_s: int
+    """0 if the lease reserves none."""
+    ended_because: str
+
+
+class Application(Lease):
+    """A lease that no provider has granted yet."""
+
+    why_not: dict[str, str | None]
+    """Each provider's reason for not granting it now."""
+    possible: list[str]
+    """The providers whose offers allow it, so that waiting for them can help."""
+
+
+class Account(TypedDict):
+    """The work that a member has provided and consumed."""
+
+    gave: int
+    used: int
+    balance: int
+
+
+class LedgerLending(TypedDict):
+    """`Lending` as the ledger records it, without the state of connections."""
+
+    offers: list[LedgerOffer]
+    leases: list[Lease]
+    waiting: list[Application]
+    accounts: dict[str, Account]
+
+
+class Lending(TypedDict):
+    """The network's offers, leases and accounts."""
+
+    offers: list[Offer]
+    leases: list[Lease]
+    waiting: list[Application]
+    accounts: dict[str, Account]

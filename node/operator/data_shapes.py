@@ -1,0 +1,111 @@
+"""The types of the daemon's JSON documents about data sets and their use. See `shapes` for the conventions."""
+
+from typing import Any, TypedDict
+
+
+class Request(TypedDict):
+    """A request to use another organisation's data set."""
+
+    id: str
+    data: str
+    requester: str
+    purpose: str
+    operation: str
+    agreement: str | None
+    words: str
+    state: str
+    """waiting, granted, refused, revoked or cancelled."""
+    stands: bool
+    """Whether the grant is currently valid."""
+    why_not: str
+    why: str
+    rule_line: int | None
+    """The line of the owner's contract that decided."""
+    asked: str
+    changed: str
+    sealed_versions: list[int]
+    fetches: int
+
+
+class Agreement(TypedDict):
+    """An agreement on the use of data."""
+
+    id: str
+    title: str
+    state: str
+    """`in force`, or why it is not."""
+    parties: list[str]
+    drafter: str
+    signed: list[dict[str, str]]
+    missing: list[str]
+    """The parties that have not signed."""
+    data: list[str]
+    purposes: list[str]
+    operations: list[str]
+    expires: str
+    expires_ms: int
+    conditions: str
+    withdrawn: dict[str, str] | None
+
+
+class DataSet(TypedDict):
+    """A registered data set."""
+
+    data: str
+    """owner/name."""
+    owner: str
+    commitment: str
+    """The fingerprint of the latest version, which reveals nothing about the rows."""
+    registered_ms: int
+    version: int
+    description: dict[str, Any] | None
+    history: list[dict[str, Any]]
+    authorized: list[str]
+    revoked: list[str]
+    shares: list[dict[str, str]]
+    access: dict[str, dict[str, int]]
+    """For each member, how many of its requests were ever granted (`grants`), and its `fetches`."""
+
+
+class DataGrant(TypedDict):
+    """A granted request for a data set, or an authorization, which the owner gives without a request."""
+
+    id: str
+    data: str
+    recipient: str
+    operation: str
+    """`any` for an authorization."""
+    purpose: str
+    state: str
+    """granted, lapsed, revoked or cancelled."""
+    releases_rows: bool
+    """Whether it allows fetching the data set and its key."""
+    sealed_versions: list[int]
+    """The versions whose keys were shared with the recipient."""
+    fetches: int
+
+
+class ListedDataSet(DataSet):
+    """A registered data set with this member's downloads and grants for it."""
+
+    here: list["Arrival"]
+    grants: list[DataGrant]
+    """Those that this member gave or received."""
+
+
+class Arrival(TypedDict):
+    """A download of another member's data set."""
+
+    fetch: str
+    """The id of the transaction that recorded the fetch."""
+    data: str
+    version: int
+    basis: str
+    operation: str | None
+    state: str
+    """waiting, fetching, here or stopped."""
+    doing: str
+    why: str
+    done: int
+    chunks: int
+    sources: list[str]
