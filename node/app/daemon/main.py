@@ -14,10 +14,11 @@ import structlog
 import uvloop
 
 from node.app.daemon.allocator import tune_allocator
-from node.app.daemon.assembly import MemberNode, Wiring
+from node.app.daemon.assembly import MemberNode
 from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.join_port import join_port
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
+from node.app.daemon.wiring import Wiring
 from node.app.folder.formats import record_folder_format, require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy

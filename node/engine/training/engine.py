@@ -1,7 +1,7 @@
 """The training event loop: follows jobs on the ledger, and performs the scheduler's effects.
 
 A single task runs `TrainingEngine.run` and makes all decisions. It leaves the rounds of the current job, and of the
-queries that run beside it, to `Rounds`.
+queries that run beside it, to `Rounds`, and the end of a job to `Cleanup`.
 After a restart, the engine resumes from the ledger and the files on disk.
 
 An unexpected error makes this member abandon the affected job until the next restart. Nothing else is affected.
@@ -40,12 +40,12 @@ from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served
 from node.engine.training.algorithms import ALGORITHMS, Registry
 from node.engine.training.all_reduce import AllReduce
+from node.engine.training.cleanup import Cleanup
 from node.engine.training.consent import StopOf, guard
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.failures import Failures
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
-from node.engine.training.finishing import Finisher
 from node.engine.training.isolation import JobTasks
 from node.engine.training.jobs import OwnJobs
 from node.engine.training.loading import Loader
@@ -62,7 +62,6 @@ from node.engine.training.site import Rows
 from node.engine.training.sitting_out import InputChecker, offline_notes, pause_notes
 from node.engine.training.starts import StartFiles
 from node.engine.training.step import Services
-from node.engine.training.threads import return_freed_memory
 from node.engine.training.trainer import Trainer
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
@@ -76,8 +75,6 @@ from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
 """While catching up, wait for the next block before acting, but at most this long: a peer may lie about its height."""
-LINGER_DEADLINES = 2
-"""A finished job's last sums stay in memory for this many deadlines. Slower members fetch the model file instead."""
 STILL_LOADING = "Your data is still loading. Training continues without it, and this member joins when it is ready."
 
 SubmitCall = Callable[[str, str, bytes], Awaitable[object]]
@@ -122,7 +119,6 @@ class TrainingEngine(Capability):
         """
         self._org = org
         self._state = state
-        self._learner = learner
         self._transport = transport
         self._rows = rows
         self._clock = clock
@@ -152,7 +148,6 @@ class TrainingEngine(Capability):
             self._secure,
         )
         self._retention = ModelRetention(services, self._models)
-        self._finisher = Finisher(services, self._models, rows)
         self.results = Results(services, self._retention)
         self.failures = Failures()
         self._schedule: deque[ScheduleInput] = deque()
@@ -160,6 +155,16 @@ class TrainingEngine(Capability):
         self._behind = behind
         self._has_new_block = True
         self._jobs = OwnJobs(org, state)
+        self._cleanup = Cleanup(
+            services,
+            self._jobs,
+            self._running,
+            models=self._models,
+            retention=self._retention,
+            loader=self._loader,
+            rows=rows,
+            on_retired=self._on_retired,
+        )
         self._block_ms = clock.now().mono_ms - CATCH_UP_MS
         self._unpermitted_job: Digest | None = None
         """The job whose data this member has lost permission to use."""
@@ -255,7 +260,7 @@ class TrainingEngine(Capability):
             self._has_new_block = self._jobs.is_stale = True
             await self._loader.stop_all()
             if self._scheduler.current is not None:
-                await self._release(self._scheduler.current)
+                await self._cleanup.release(self._scheduler.current)
 
     def _process_events(self) -> None:
         if self._has_new_block and not self._catching_up():
@@ -311,7 +316,7 @@ class TrainingEngine(Capability):
         if is_all:
             self._starts.resume(changed)
             for ended in self._retention.ended_exact_jobs():
-                self._tasks.spawn(ended.id, self._delete_states, ended)
+                self._tasks.spawn(ended.id, self._cleanup.delete_states, ended)
         else:
             self._starts.follow(changed)
         for id_ in self._secure.ended_jobs(None if is_all else changed):
@@ -323,7 +328,7 @@ class TrainingEngine(Capability):
             if self._org not in job_view.terms.participants:
                 if job_view.is_left_out(self._org):
                     # The job started early. An attempt to approve it may have left a learner process with the data.
-                    self._tasks.spawn(job_view.id, self._release, job_view.id)
+                    self._tasks.spawn(job_view.id, self._cleanup.release, job_view.id)
                 continue
             self.failures.follow(job_view)
             was_running = self._jobs.views.pop(job_view.id, None) is not None
@@ -332,19 +337,14 @@ class TrainingEngine(Capability):
             if job_view.active and (why := self._egress.why_not(job_view)):
                 self._stay_out(job_view, why, EGRESS_RULE)
             if job_view.exact and was_running and not job_view.active:
-                self._tasks.spawn(job_view.id, self._delete_states, job_view)
+                self._tasks.spawn(job_view.id, self._cleanup.delete_states, job_view)
             if not job_view.active and (
                 was_running or job_view.id in self._jobs.views or job_view.id in self._jobs.abandoned
             ):
-                self._tasks.spawn(job_view.id, self._retire, job_view)
-            has_ended = not job_view.active and job_view.state is not JobState.PROPOSED
-            if (
-                has_ended
-                and job_view.id != self._scheduler.current
-                and (not is_all or self._finisher.applies_to(job_view))
-            ):
+                self._tasks.spawn(job_view.id, self._cleanup.retire, job_view)
+            if job_view.id != self._scheduler.current and self._cleanup.needs_end(job_view, is_restart=is_all):
                 # The job may never have had its turn, but its learner process started when this member approved it.
-                self._tasks.spawn(job_view.id, self._end, job_view.id)
+                self._tasks.spawn(job_view.id, self._cleanup.end, job_view.id)
 
     def _follow_query(self, query: JobView) -> None:
         if self._org not in query.terms.participants or query.state is JobState.PROPOSED:
@@ -353,14 +353,7 @@ class TrainingEngine(Capability):
             self._jobs.views[query.id] = query
         else:
             self._jobs.forget(query.id)
-            self._tasks.spawn(query.id, self._delete_states, query)
-
-    async def _delete_states(self, ended: JobView) -> None:
-        """Delete an ended exact job's inputs, and later once more: a write that had begun cannot be cancelled."""
-        for wait_ms in (0, LINGER_DEADLINES * ended.terms.progress_deadline_ms):
-            await asyncio.sleep(wait_ms / 1000)
-            self._models.latest.pop(ended.id, None)
-            await self._retention.prune(ended, ended.training_round + 1)
+            self._tasks.spawn(query.id, self._cleanup.delete_states, query)
 
     def _stay_out(self, job_view: JobView, why: str, rule: str = FAILED_RULE) -> None:
         """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late.
@@ -376,16 +369,10 @@ class TrainingEngine(Capability):
             self._log(f"{job_view.name}: {why}")
             self._notify_scheduler(JobAbandoned(job_view.id))
 
-    async def _retire(self, job_view: JobView) -> None:
-        """Free all memory of a job that has ended."""
-        await asyncio.sleep(LINGER_DEADLINES * job_view.terms.progress_deadline_ms / 1000)
-        self._jobs.forget(job_view.id)
+    def _on_retired(self) -> None:
         self._models.keep_only(self._scheduler.running)
         self._has_new_block = True
         self._ready.set()
-        # Let the event loop close the job's last round first.
-        await asyncio.sleep(0)
-        await return_freed_memory(job_view.length)
 
     def _log_if_absent_loading(self) -> None:
         was_absent, self._was_absent_loading = self._was_absent_loading, self._is_absent_loading()
@@ -437,23 +424,7 @@ class TrainingEngine(Capability):
         if self._unpermitted_job != current.id:
             self._unpermitted_job = current.id
             self._log(f"{current.name}: {why}")
-            self._tasks.spawn(current.id, self._release, current.id)
-
-    async def _end(self, job_id: Digest) -> None:
-        """Release a job that this member no longer works on. If it is done, its script may finish first."""
-        if self._finisher.is_running(job_id):
-            return
-        job_view = job(view(self._state, CONTRACT), job_id)
-        try:
-            if job_view is not None and job_id not in self._jobs.abandoned and self._finisher.applies_to(job_view):
-                await self._finisher.finish(job_view, self._running.get((job_id, job_view.training_round)))
-        finally:
-            await self._release(job_id)
-
-    async def _release(self, job_id: Digest) -> None:
-        await self._loader.stop(job_id)
-        await self._learner.close(job_id)
-        await self._rows.release(job_id)
+            self._tasks.spawn(current.id, self._cleanup.release, current.id)
 
     def _current_job(self) -> JobView | None:
         id_ = self._scheduler.current
@@ -473,7 +444,7 @@ class TrainingEngine(Capability):
                 job_view = job(view(self._state, CONTRACT), job_id)
                 if job_view is not None and job_view.study is not None:
                     return
-                self._tasks.spawn(job_id, self._end, job_id)
+                self._tasks.spawn(job_id, self._cleanup.end, job_id)
                 if job_view is not None and not job_view.active:
                     # This member's last update can no longer be requested.
                     self._tasks.spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)

@@ -1,0 +1,266 @@
+"""Creates and runs the part of a member that keeps the ledger: storage, transport, consensus and snapshots."""
+
+import asyncio
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from functools import partial
+
+import structlog
+
+from node.app.common.versions import installed_cel_version
+from node.app.daemon.fault_log import FaultLog
+from node.app.daemon.handlers import Backend
+from node.app.daemon.key_reload import Renewal
+from node.app.daemon.lent_traffic import LentTraffic
+from node.app.daemon.members import LedgerMembers
+from node.app.daemon.transactions import Transactions
+from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
+from node.app.folder.creation import read_peer_cards
+from node.app.folder.halt import read_halt
+from node.app.folder.settings import Folder, Settings
+from node.base.crypto import verify
+from node.base.ports import Clock, Writes
+from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
+from node.edge.storage import FileVoteLog, LastNonce, MemberKeys, SnapshotFiles, SqliteStore, make_private_folder
+from node.edge.telemetry import SystemEntropy
+from node.engine.capability import Capability
+from node.engine.duties import Duties
+from node.engine.exchange import Fetcher, Server
+from node.engine.loop import Engine
+from node.engine.replica import Replica
+from node.engine.submitter import Submitter
+from node.engine.supervisor import Supervisor
+from node.engine.sync import SnapshotSync, Terms
+from node.ledger.contracts import evidence, membership
+from node.ledger.contracts.contract import touches
+from node.ledger.contracts.evidence import Report
+from node.ledger.genesis import genesis_writes
+from node.ledger.signers import key_in_force
+from node.ledger.system import nonce_window
+
+log = structlog.get_logger()
+
+
+class LedgerNode(ABC):
+    """A member without its capabilities, which `MemberNode` adds."""
+
+    engine: Engine
+    exchange: Server
+    """Serves peers' requests. Register new request handlers here."""
+    fetcher: Fetcher
+    backend: Backend
+    transport: RunningTransport
+    store: SqliteStore
+    submitter: Submitter
+    duties: Duties
+    renewal: Renewal
+    sync: SnapshotSync
+    capabilities: list[Capability]
+    """The components that run alongside consensus."""
+
+    def __init__(
+        self,
+        folder: Folder,
+        settings: Settings,
+        keys: MemberKeys,
+        genesis: Genesis,
+        make_transport: MakeTransport,
+        clock: Clock,
+    ) -> None:
+        self.org = settings.org_id
+        self.chain = chain_id(genesis.body)
+        self._folder = folder
+        self._keys = keys
+        self._genesis = genesis
+        self._make_transport = make_transport
+        self._settings = settings
+        self._clock = clock
+        self._unfit: str | None = None
+        self._log = log.bind(org=self.org)
+        self._stack = AsyncExitStack()
+        self.supervisor = Supervisor(lambda part, error: self._log.error("unexpected error", part=part, exc_info=error))
+
+    async def open(self) -> None:
+        """Open the files, create the components and start the transport. Closes everything on failure."""
+        try:
+            await self._open()
+        except BaseException:
+            await self._stack.aclose()
+            raise
+
+    async def run(self) -> None:
+        """Run all components until cancelled. Raises `OSError` if the disk fails."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.engine.run())
+            for capability in self.capabilities:
+                group.create_task(self.supervisor.run(capability))
+
+    async def close(self) -> None:
+        """Close all components."""
+        await self._stack.aclose()
+
+    async def _open(self) -> None:
+        for folder in (self._folder.models, self._folder.inputs, self._folder.approvals):
+            make_private_folder(folder)
+        vote_log = FileVoteLog.open(self._folder.votes, self.chain)
+        self._stack.push_async_callback(vote_log.close)
+        self.store = await SqliteStore.open(self._folder.ledger, self.chain, genesis_writes(self._genesis))
+        self._stack.push_async_callback(self.store.close)
+        self._assemble(vote_log)
+        await self.renewal.keep_card()
+        self.renewal.warn()
+        self._log_if_not_voting()
+        await self.transport.start()
+        self._stack.push_async_callback(self.transport.close)
+
+    def _assemble(self, vote_log: FileVoteLog) -> None:
+        clock, entropy = self._clock, SystemEntropy()
+        members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root))
+        replica = Replica(
+            org=self.org,
+            genesis=self._genesis,
+            keyring=self._keys,
+            verify=verify,
+            state=self.store.state,
+            chain=self.store.chain,
+            vote_log=vote_log.entries(),
+            silence=vote_log.silence,
+            nonce=Digest(entropy.bytes(32)),
+            halt_at=read_halt(self._folder.halt),
+            cel_version=installed_cel_version(),
+        )
+        self._members, self._epoch = members, members.epoch
+        self._assemble_network(clock, members)
+        self._assemble_consensus(clock, replica, vote_log)
+        self._assemble_sync(clock)
+        self._assemble_capabilities(clock, entropy, members)
+
+    @abstractmethod
+    def _assemble_capabilities(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
+        """Set `capabilities`, `backend` and `renewal`."""
+
+    @abstractmethod
+    def _on_progress(self, peer: OrgId, progress: TrainingProgress) -> None:
+        """Handle a peer's report of its training progress."""
+
+    def _assemble_network(self, clock: Clock, members: LedgerMembers) -> None:
+        self.transport = self._make_transport(
+            Wiring(
+                members,
+                on_message=lambda peer, message: self.engine.peer_sent(peer, message),
+                on_link=self._link_changed,
+                bulk_server=lambda peer, request: self.exchange.serve(peer, request),
+                on_violation=lambda peer, reason: self.engine.peer_broke(peer, reason),
+            )
+        )
+        self._traffic = LentTraffic(self.org, self.store.state, clock)
+        self.exchange = Server(self.org, self.transport, members.data_key, self._traffic.shaper)
+        self.fetcher = Fetcher(
+            self.org,
+            self.transport,
+            clock,
+            data_private_keys=lambda: self._keys.data,
+            on_fault=lambda peer, reason: self.engine.blame(peer, reason),
+            shaper=self._traffic.shaper,
+        )
+
+    def _assemble_consensus(self, clock: Clock, replica: Replica, vote_log: FileVoteLog) -> None:
+        self.engine = Engine(
+            replica,
+            self.store,
+            vote_log,
+            self.transport,
+            clock,
+            on_commit=self._on_commit,
+            on_heard=self._on_progress,
+            on_fault=FaultLog(self._log_fault, time.monotonic).note,
+            on_cut=lambda cut: self._log.warning("peer banned", peer=cut.peer, seconds=cut.seconds, reason=cut.reason),
+            on_evidence=self._report_equivocation,
+        )
+        last_nonce = LastNonce(self._folder.nonce)
+        self._stack.callback(last_nonce.close)
+        self.submitter = Submitter(
+            self.org,
+            self.chain,
+            replica.keyring,
+            clock,
+            key_in_force=lambda: key_in_force(replica.state, self.org),
+            highest_nonce=lambda: nonce_window(replica.state, self.org).highest,
+            head_time_ms=lambda: replica.head_time_ms,
+            hand_in=self.engine.submit,
+            find=self.store.chain.transaction,
+            is_waiting=replica.is_waiting,
+            log=lambda text: self._log.warning("submitting", note=text),
+            last=last_nonce.value,
+            keep=last_nonce.keep,
+        )
+        self._transactions = Transactions(self.engine, self.submitter)
+        self.duties = Duties(
+            self.org,
+            self.store.state,
+            self.submitter.tell,
+            silence=lambda: replica.silence,
+            head=lambda: (replica.height, replica.state_root),
+            is_behind=lambda: not replica.tips or self._is_behind(),
+            connected=self.transport.connected,
+        )
+
+    def _assemble_sync(self, clock: Clock) -> None:
+        snapshot_store, settings = SnapshotFiles(self._folder.snapshots), self._settings.snapshots
+
+        def make(cancelled: Callable[[], bool]) -> Callable[[], Height | None]:
+            return partial(snapshot_store.make, self.store.frozen(), cancelled)
+
+        self.sync = SnapshotSync(
+            genesis=self._genesis,
+            verify=verify,
+            engine=self.engine,
+            fetcher=self.fetcher,
+            snapshot_store=snapshot_store,
+            make=make,
+            prune=self.store.prune,
+            clock=clock,
+            terms=Terms(settings.every, settings.behind, settings.keep_blocks),
+            log=lambda text: self._log.info("snapshot", note=text),
+            on_fault=self.engine.blame,
+        )
+
+    def _link_changed(self, peer: OrgId, up: bool) -> None:
+        self.engine.link_changed(peer, up)
+
+    def _log_fault(self, peer: OrgId, reason: str, left_out: int) -> None:
+        self._log.warning("peer fault", peer=peer, reason=reason, left_out=left_out)
+
+    def _report_equivocation(self, first: Statement, second: Statement) -> None:
+        self._log.warning("equivocation", org=first.org, kind=first.kind.name, height=first.height, round=first.round)
+        self.duties.owe(evidence.NAME, "report", Report(first, second))
+
+    def _log_if_not_voting(self) -> None:
+        replica = self.engine.replica
+        unfit = replica.why_incompatible or replica.why_silent
+        if unfit is not None and unfit != self._unfit:
+            # Silence after a lost vote log usually ends by itself; a wrong version of CEL needs the operator.
+            emit = self._log.warning if replica.why_incompatible is None else self._log.error
+            emit("not voting", reason=unfit)
+        self._unfit = unfit
+
+    def _on_commit(self, height: Height, writes: Writes | None) -> None:
+        self._log.debug("block", height=height)
+        self.backend.committed(height)
+        if touches(writes, membership.NAME):
+            self._recheck()
+        self._log_if_not_voting()
+        for capability in self.capabilities:
+            with self.supervisor.containing(capability):
+                capability.on_block(height, writes)
+        self.exchange.changed()
+
+    def _recheck(self) -> None:
+        if (epoch := self._members.epoch) != self._epoch:
+            self._epoch = epoch
+            self.transport.recheck()
+
+    def _is_behind(self) -> bool:
+        return self.engine.replica.is_behind(1)
