@@ -49,13 +49,12 @@ def activity(job: Job, boosting: Boosting) -> str:
 def progress_cells(job: Job, boosting: Boosting) -> dict[str, str]:
     """The columns of the live table of `job watch`."""
     rows = "training" if boosting["validation_loss"] is None else "validation"
+    loss_label = f"weighted {rows} loss" if boosting["is_weighted"] else f"{rows} loss"
     return {
         "boosting round": round_count(job, " of "),
         "stage": boosting["stage"] or "",
         "best round": "" if boosting["best_round"] is None else str(boosting["best_round"]),
-        "weighted " * boosting["is_weighted"] + f"{rows} loss": format_loss(
-            boosting["training_loss"] if rows == "training" else boosting["validation_loss"]
-        ),
+        loss_label: format_loss(boosting["training_loss"] if rows == "training" else boosting["validation_loss"]),
     }
 
 
@@ -68,7 +67,9 @@ def outcome_lines(job: Job, boosting: Boosting) -> list[str]:
         lines.append(f"{how[:1].upper()}{how[1:]}{after}{why and f': {why}'}.")
     if (kept := boosting["best_round"]) is not None:
         losses, inherited = pooled_losses(boosting), boosting["inherited"] or 0
-        rounds = counted(inherited + kept, "boosting round") + f", {kept} of them from this job" * bool(inherited)
+        rounds = counted(inherited + kept, "boosting round")
+        if inherited:
+            rounds += f", {kept} of them from this job"
         lines.append(f"The model keeps {rounds}{losses and f': {losses}'}.")
     return lines
 

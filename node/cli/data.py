@@ -191,7 +191,7 @@ def verify(
             print_note(f"If it has replicas, run: lepton data restore {damaged} --version {version}")
         chunks = sum(problem.chunk is not None for problem in result.problems)
         records = len(result.problems) - chunks
-        parts = [counted(chunks, "chunk")] * (chunks > 0) + [counted(records, "record")] * (records > 0)
+        parts = [counted(count, noun) for count, noun in ((chunks, "chunk"), (records, "record")) if count]
         raise CommandError(f"checked {counted(result.versions, 'version')} and found damage in {' and '.join(parts)}")
     if not json:
         console.print(f"Checked {counted(result.versions, 'version')}: no damage found.")

@@ -390,7 +390,7 @@ def _round_of(job: Mapping[str, Any], training_round: int | None) -> str:
 def _version_row(job: Job, version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
-        _round_of(job, version["training_round"]) + " (result)" * version["is_result"],
+        _round_of(job, version["training_round"]) + (" (result)" if version["is_result"] else ""),
         number(version["together"]),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),

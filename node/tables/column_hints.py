@@ -38,7 +38,8 @@ def resolve_hints(file: str, names: Sequence[str], read_as: ReadAs) -> ColumnHin
     missing: dict[str, list[str]] = {}
     for column, code in read_as.missing:
         codes = missing.setdefault(_column_named(file, names, column), [])
-        codes += [code] * (code not in codes)
+        if code not in codes:
+            codes.append(code)
     for column, value in read_as.real:
         if value in map(parse_number, missing.get(_column_named(file, names, column), ())):
             raise TableError(f"{value:.15g} in {column} is declared both missing and real: remove one of the options")

@@ -149,7 +149,8 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "", invalid:
     every = [*invalid, *codes]
     by_column: dict[str, list[str]] = {}
     for code in every:
-        by_column.setdefault(code.column, []).append(f"{code.value} in {code.rows:,} row{'s' * (code.rows != 1)}")
+        rows = "1 row" if code.rows == 1 else f"{code.rows:,} rows"
+        by_column.setdefault(code.column, []).append(f"{code.value} in {rows}")
     findings = "; ".join(f"column {column} has {', '.join(values)}" for column, values in by_column.items())
     missing, real = (
         " ".join(f"{option} {shlex.quote(f'{prefix}{code.column}={code.value}')}" for code in listed)
@@ -215,9 +216,9 @@ def _low_codes(column: _Histogram) -> list[float]:
     if code not in _NINES or len(rest) < QUANTITY_VALUES_MIN or _has_prices(rest):
         return []
     if code == 99:
-        return [code] * bool(rest.values[0] >= 10 * code and column.rows[0] > 1)
+        return [code] if rest.values[0] >= 10 * code and column.rows[0] > 1 else []
     gap, span = rest.values[0] - code, rest.values[-1] - rest.values[0]
-    return [code] * bool(gap >= 2 * code or gap >= 3 * span)
+    return [code] if gap >= 2 * code or gap >= 3 * span else []
 
 
 def _run(codes: _Histogram) -> _Histogram:
@@ -386,12 +387,12 @@ def _zero_code(name: str, column: _Histogram) -> list[float]:
     is_measurement = bool(_NEVER_ZERO.fullmatch("".join(words)))
     if not len(rest):
         # Without values to go by, the whole name must match: `high_chol` is a flag.
-        return [0.0] * (is_measurement and column.total >= SPIKE_ROWS_MIN)
+        return [0.0] if is_measurement and column.total >= SPIKE_ROWS_MIN else []
     if not (is_measurement or words in (["weight"], ["height"]) or any(map(_NEVER_ZERO.fullmatch, words))):
-        return [0.0] * (_has_isolated_zero(column) and not any(map(_AMOUNT.fullmatch, words)))
+        return [0.0] if _has_isolated_zero(column) and not any(map(_AMOUNT.fullmatch, words)) else []
     # The cholesterol in food has values down to 0.
     is_detached = rest.values[0] > 1 and rest.quantile(0.02) >= rest.quantile(0.5) / 4
-    return [0.0] * bool(is_detached and (len(rest) >= QUANTITY_VALUES_MIN or rest.values[0] >= 10))
+    return [0.0] if is_detached and (len(rest) >= QUANTITY_VALUES_MIN or rest.values[0] >= 10) else []
 
 
 def _has_isolated_zero(column: _Histogram) -> bool:

@@ -177,7 +177,7 @@ def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
     entries, last = view(reader, training.TRAINING.name), job.current.training_round
     ended_ms = None if job.active else _end_of(reader, job.id, job.current.opened_ms)
     # A tree job's page shows the time of its sums only as the time that remains.
-    recent = range(max(0, last - TIMED_ROUNDS * (job.active or not job.exact)), last)
+    recent = range(max(0, last - (TIMED_ROUNDS if job.active or not job.exact else 0)), last)
     # A round ends when the next one opens.
     following = {
         number: training.training_round(entries, job.id, number + 1)

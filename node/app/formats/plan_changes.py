@@ -13,13 +13,13 @@ def column_rows(plan: Plan) -> list[tuple[str, str]]:
 
 def cohort_rows(plan: Plan) -> list[tuple[str, str]]:
     """Each cohort's name and definition."""
-    return [
-        (
-            name,
-            "; ".join([*own.where, *([f"complete in {', '.join(own.complete)}"] * bool(own.complete))]) or "all rows",
-        )
-        for name, own in plan.cohorts.items()
-    ]
+    rows = []
+    for name, cohort in plan.cohorts.items():
+        conditions = list(cohort.where)
+        if cohort.complete:
+            conditions.append(f"complete in {', '.join(cohort.complete)}")
+        rows.append((name, "; ".join(conditions) or "all rows"))
+    return rows
 
 
 def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:

@@ -34,7 +34,7 @@ def pooled_losses(boosting: shapes.Boosting) -> str:
 
 def loss_name(loss: str, *, is_weighted: bool) -> str:
     """Such as `weighted log loss`. Unlike a member's own metrics, pooled losses count sample and class weights."""
-    return "weighted " * is_weighted + _LOSS_NAMES[loss]
+    return f"weighted {_LOSS_NAMES[loss]}" if is_weighted else _LOSS_NAMES[loss]
 
 
 def format_loss(loss: float | None) -> str:

@@ -115,7 +115,8 @@ def _portable(word: str, data: Path, extra: Mapping[str, Path]) -> str:
         path = Path(value).resolve()
         for place, source in (*extra.items(), (DATA_PLACEHOLDER, data)):
             if path.is_relative_to(source):
-                return f"{option}{equals}{Path(place, path.relative_to(source)).as_posix()}{'/' * value.endswith('/')}"
+                slash = "/" if value.endswith("/") else ""
+                return f"{option}{equals}{Path(place, path.relative_to(source)).as_posix()}{slash}"
     return word
 
 

@@ -61,7 +61,8 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             )
         elif left_out:
             parts.append(f"{rows_have(left_out)} an unlisted category, which is ignored unless the model has it")
-        notes += [f"column {column.name}: {'; '.join(parts)}"] * bool(parts)
+        if parts:
+            notes.append(f"column {column.name}: {'; '.join(parts)}")
     return notes
 
 

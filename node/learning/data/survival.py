@@ -41,8 +41,9 @@ def notes_on_events(label: Survival, labels: Floats) -> list[str]:
     if not count:
         return [f"column {label.event}: no training row has an event, so the model cannot learn from your rows"]
     if count < CATEGORY_ROWS_MIN:
+        events = f"{count} events" if count > 1 else "1 event"
         return [
-            f"column {label.event}: your training rows have only {count} event{'s' * (count > 1)}, and your update can "
+            f"column {label.event}: your training rows have only {events}, and your update can "
             "reveal the inputs of the rows involved; with secure aggregation, others see only the sum of all updates"
         ]
     return []

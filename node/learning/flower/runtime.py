@@ -58,8 +58,8 @@ def call(app: Any, context: Any, settings: Settings, arrays: Arrays, server_roun
     )
     records, metrics = list(reply.array_records.values()), [dict(one) for one in reply.metric_records.values()]
     if len(metrics) != 1 or settings.weight_key not in metrics[0] or (training and len(records) != 1):
-        needs = "one ArrayRecord and " * training + f"one MetricRecord with `{settings.weight_key}`"
-        raise FlowerError(f"The ClientApp's reply to {kind} must have {needs}.")
+        needs = "one ArrayRecord and one MetricRecord" if training else "one MetricRecord"
+        raise FlowerError(f"The ClientApp's reply to {kind} must have {needs} with `{settings.weight_key}`.")
     examples = metrics[0].pop(settings.weight_key)
     if not isinstance(examples, int | float) or examples < 0 or examples % 1:
         raise FlowerError(f"The ClientApp's `{settings.weight_key}` must be a number of examples, got {examples}.")

@@ -103,12 +103,12 @@ def _run_of(strategy: Any, start: Any, arguments: tuple[Any, ...], keywords: Con
 def _require_default_steps(flow: Any, strategy: Any) -> None:
     if isinstance(flow.fit_workflow, workflow.SecAggPlusWorkflow):
         is_private = type(strategy).__name__.startswith(("DifferentialPrivacy", "DPFedAvg"))
+        advice = f" Remove {type(strategy).__name__} and its mod too: no server adds the noise." if is_private else ""
         raise FlowerError(
             f"The ServerApp uses {type(flow.fit_workflow).__name__}, but Lepton cannot run Flower's SecAgg+ protocol, "
             "which needs a server. Lepton's own secure aggregation is on with four or more participants. Use "
             "DefaultWorkflow() without fit_workflow, and remove secaggplus_mod or secagg_mod from the ClientApp's mods."
-            + f" Remove {type(strategy).__name__} and its mod too: no server adds the noise."
-            * is_private
+            + advice
         )
     defaults = (default_workflows.default_fit_workflow, default_workflows.default_evaluate_workflow)
     if (flow.fit_workflow, flow.evaluate_workflow) != defaults:

@@ -210,7 +210,7 @@ class Boosting:
         step = max((float(np.abs(values).max()) for values in state.latest_values), default=0.0)
         return replace(
             state,
-            growing=state.growing + (np.zeros(0, SPLIT),) * (self._outputs * starts),
+            growing=state.growing + (np.zeros(0, SPLIT),) * (self._outputs if starts else 0),
             exponents=exponents_of(self._objective, state.weights[0], state.training_loss[-1], step),
         )
 

@@ -76,6 +76,6 @@ class Layout:
     @property
     def _counts_max(self) -> int:
         columns = [column for column in self.recipe.columns if isinstance(column, Categorical)]
-        added = ADDED_PER_JOB_MAX * any(column.open for column in columns)
+        added = ADDED_PER_JOB_MAX if any(column.open for column in columns) else 0
         categories = sum(len(column.categories) for column in columns) + added
         return 2 + categories + sum(map(edges.counts_max, self.bins))

@@ -119,7 +119,9 @@ def _split_bytecode(pieces: Iterator[bytes], cells_max: int) -> Iterator[tuple[b
             if cells + more > cells_max:
                 # A chunk can end within a group. Both sides get a group of their own, filled with padding.
                 used = codes.replace(bytes([_SAV_PADDING]), b"")
-                own, rest = used[: cells_max - cells], used[cells_max - cells :] + bytes([_SAV_END] * is_last)
+                own, rest = used[: cells_max - cells], used[cells_max - cells :]
+                if is_last:
+                    rest += bytes([_SAV_END])
                 cut = position + 8 + 8 * own.count(_SAV_LITERAL)
                 yield bytes(data[:position] + own.ljust(8, b"\0") + data[position + 8 : cut]), cells_max
                 data, position, cells = rest.ljust(8, b"\0") + data[cut:], 0, 0
