@@ -6,11 +6,14 @@ A "recipe" is a training job's specification of its columns, model and hyperpara
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.ml.metrics import Evaluation
+
+LOCAL_BYTES_MAX: Final = 256 << 20
+"""Limit on the tensors that a training script keeps at a member."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,13 +66,13 @@ class Trained:
 
 
 @dataclass(frozen=True, slots=True)
-class Histograms:
-    """A member's contribution to one sum of a tree job."""
+class Contributed:
+    """A member's contribution to one sum of an exact job."""
 
     words: bytes
     """Little-endian int32."""
     evaluation: Evaluation | None = None
-    """The finished trees' metrics on this member's held-out rows, if they were requested and there are such rows."""
+    """The state's metrics on this member's held-out rows, if they were requested and there are such rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,10 +138,10 @@ class Learner(Protocol):
         """
         ...
 
-    async def histograms(
+    async def contribute(
         self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
-    ) -> Histograms:
-        """Compute the contribution to the next sum of a tree job. It depends only on `state` and the rows."""
+    ) -> Contributed:
+        """Compute the contribution to the next sum of an exact job, from the algorithm's state and the rows."""
         ...
 
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:

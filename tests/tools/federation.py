@@ -17,7 +17,7 @@ from node.core.averaging.sum.shares import SecureRound, derive_seeds, revealed_s
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.data.persons import person_indices, published_count, with_persons
-from node.learning.evaluation.validation import evaluate_rows
+from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from

@@ -47,7 +47,7 @@ from node.ledger.contracts.training import (
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
-from node.ml.ports import Histograms, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
+from node.ml.ports import Contributed, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.proposals import PLAIN, proposal
 from tests.tools.virtual_time import VirtualLoop
@@ -164,9 +164,9 @@ class FakeLearner:
         new = np.frombuffer(base, dtype="<f4") + self.update(training_round)
         return Trained(new.astype("<f4").tobytes(), 0.5, self._evaluation(training_round - 1), self.warnings)
 
-    async def histograms(
+    async def contribute(
         self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
-    ) -> Histograms:
+    ) -> Contributed:
         raise AssertionError("only a real learner has rows")
 
     async def finish(

@@ -166,13 +166,13 @@ class InlineLearner(ProcessLearner):
         self._worker: Worker | None = None
 
     async def call(self, job, request, parts, reply_type, progress=None, data=None, local=None):
-        self.requests.append(request["do"])
+        self.requests.append(request.do)
         worker, self._worker = self._worker or Worker(lambda *reply: self._replies.append(reply)), None
-        self.on_request(request["do"])
-        worker.serve({**request, "data": str(data)}, list(parts))
+        self.on_request(request.do)
+        worker.serve({**request.model_dump(), "data": str(data)}, list(parts))
         self._worker = worker
         header, body = self._replies.pop()
-        body = [self.tamper(body[0])] if body and request["do"] == "histograms" else list(body)
+        body = [self.tamper(body[0])] if body and request.do == "contribute" else list(body)
         sizes = [len(part) for part in body]
         reply = messages.read_reply(json.dumps({**header, "parts": sizes}).encode(), sum(sizes), reply_type)
         if isinstance(reply, messages.ErrorReply):

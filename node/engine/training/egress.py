@@ -62,16 +62,16 @@ class EgressPolicy:
         if job.study is not None:
             # They depend on the study's plan, and on whether this member has data: see `study_violations`.
             return []
-        violations, is_trees = [], JobSpec.lenient(job.terms.recipe).is_trees
-        if is_trees and self.allow_trees is False:
+        violations, sums_histograms = [], JobSpec.lenient(job.terms.recipe).family.sums_histograms
+        if sums_histograms and self.allow_trees is False:
             violations.append("egress.allow_trees is false, but the job trains trees")
-        if is_trees and self.allow_trees is None and self.k_min > 1:
+        if sums_histograms and self.allow_trees is None and self.k_min > 1:
             violations.append(
                 f"egress.k_min is {self.k_min}, but the histograms of trees have cells with a single row "
                 "(to accept that, set egress.allow_trees = true)"
             )
         if self.values_max is not None and (values := _update_values(job)) > self.values_max:
-            subject = "histograms may have" if is_trees else "updates have"
+            subject = "histograms may have" if sums_histograms else "updates have"
             violations.append(f"egress.values_max is {self.values_max:,}, but the job's {subject} {values:,} values")
         if self.norm_max is not None and JobSpec.lenient(job.terms.recipe).algorithm != FEDAVG:
             violations.append("egress.norm_max is set, but the job's algorithm does not clip its updates")
@@ -152,7 +152,7 @@ class EgressPolicy:
     def warnings(self, job: JobView) -> tuple[str, ...]:
         """What may make the job violate the policy only after it has started, for an operator who approves it."""
         recipe = job.terms.recipe
-        if self.values_max is None or not has_open_columns(recipe) or JobSpec.lenient(recipe).is_trees:
+        if self.values_max is None or not has_open_columns(recipe) or JobSpec.lenient(recipe).family.sums_histograms:
             return ()
         return (
             f"the job's open columns make its model larger in round 0; if it then exceeds egress.values_max = "
@@ -191,7 +191,7 @@ def _update_values(job: JobView) -> int:
         return job.length
     try:
         recipe = JobSpec.parse(job.terms.recipe).recipe
-        return length_bound(recipe) if recipe.is_trees else declared_length(recipe)
+        return length_bound(recipe) if recipe.family.sums_histograms else declared_length(recipe)
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0

@@ -9,7 +9,6 @@ from typing import Protocol, TypeVar
 
 from node.base.types import Digest, OrgId
 from node.core.scheduling import retry_after_ms
-from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.report import Report
@@ -59,6 +58,10 @@ class LocalSite:
         return self.services.org
 
     @property
+    def models(self) -> Path:
+        return self.services.store.models
+
+    @property
     def norm_max(self) -> float | None:
         return self.services.egress.norm_max
 
@@ -90,14 +93,6 @@ class LocalSite:
     async def record_metrics(self, evaluation: Evaluation) -> None:
         number = self.step.record.training_round - 1
         await asyncio.to_thread(self.services.store.write_metrics, self.step.job.id, number, evaluation)
-
-    async def record_boosting(self, progress: BoostingProgress, evaluation: Evaluation | None) -> None:
-        try:
-            await asyncio.to_thread(
-                BoostingLog(self.services.store.models, self.step.job.id).write, progress, evaluation
-            )
-        except OSError as error:
-            self.log(f"cannot record the progress of boosting round {progress.rounds}: {error}")
 
     def log(self, line: str) -> None:
         self.services.log(line)

@@ -30,7 +30,7 @@ def validated_job(state: StateReader, query: Validate, sites: Sequence[str]) -> 
     """The query's training job. Raises `LearnerError` unless these sites may validate its result."""
     jobs = view(state, training.CONTRACT)
     job = training.job(jobs, Digest(bytes.fromhex(query.job)))
-    if job is None or not (spec := JobSpec.lenient(job.terms.recipe)).is_training or job.exact != spec.is_trees:
+    if job is None or not (spec := JobSpec.lenient(job.terms.recipe)).is_training or job.exact != spec.family.is_exact:
         raise LearnerError(f"There is no training job {query.job[:16]}. To list the jobs, run: lepton job list")
     target = target_of(JobSpec.parse(job.terms.recipe).recipe)
     if (why := _why_not(jobs, job, [OrgId(site) for site in sites], CONTINUATIONS_MAX)) is not None:

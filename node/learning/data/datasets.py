@@ -88,6 +88,10 @@ class Examples:
     def __getitem__(self, selection: Any) -> "Examples":
         return replace(self, indices=self.indices[selection])
 
+    def followed_by(self, others: Sequence["Examples"]) -> "Examples":
+        """See `concatenate`."""
+        return concatenate([self, *others])
+
     def own_split(self) -> np.ndarray[Any, np.dtype[np.bool_]] | None:
         """A mask of the validation examples, if the program splits its data itself."""
         return self.indices >= len(self.dataset.training_values) if isinstance(self.dataset, Placeholders) else None

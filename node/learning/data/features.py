@@ -6,13 +6,12 @@ entirely empty column can therefore train without affecting the weights for that
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import numpy as np
 
 from node.learning.data.additions import additions_of
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
-from node.learning.data.datasets import Examples
 from node.learning.data.dates import date_part
 from node.learning.data.rows import MISSING, Floats, Indices, Rows, TargetScaling
 from node.learning.data.survival import rows_to_hide_among
@@ -21,6 +20,10 @@ from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, categories_of, write_blob
 from node.ml.ports import LearnerError
+
+if TYPE_CHECKING:
+    # For annotations only: this module must not load torch.
+    from node.learning.data.datasets import Examples
 
 WEIGHT_MAX: Final = 10.0
 """Cap on sample weights, after normalizing their mean to 1."""
@@ -81,10 +84,10 @@ class LazyFeatures:
         return dict(zip(indices, columns, strict=True))
 
 
-Features = Matrix | LazyFeatures | Examples
+Features: TypeAlias = "Matrix | LazyFeatures | Examples"
 
 
-def features_of(preprocessing: Preprocessing, rows: Rows) -> Matrix | Examples:
+def features_of(preprocessing: Preprocessing, rows: Rows) -> "Matrix | Examples":
     """Return float32 features of shape (rows, width), in recipe order, each column followed by its missing indicator.
 
     Examples from `load_data` are not read. They only get the scaling for their regression targets.
@@ -182,7 +185,7 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
     if isinstance(preprocessing.recipe.label, Numeric):
         # A rare label value would show in the update, just like a rare feature value.
         labels = suppress_rare_values(labels.astype(np.float32).reshape(-1, 1)).astype(np.float64).reshape(-1)
-        if isinstance(features, Examples) and labels.min() == labels.max():
+        if not isinstance(features, np.ndarray | LazyFeatures) and labels.min() == labels.max():
             features = replace(features, scaling=TargetScaling(0.0, 1.0, labels[0], labels[0]))
     if isinstance(preprocessing.recipe.label, Survival):
         assert isinstance(features, np.ndarray), "a survival job has columns, which are encoded at once"
@@ -201,7 +204,7 @@ def training_data(preprocessing: Preprocessing, rows: Rows) -> tuple[Features, F
         labels, weights = labels[is_trainable], None if weights is None else weights[is_trainable]
     if isinstance(features, LazyFeatures):
         return features.without_rare_values(), labels, weights
-    return (features if isinstance(features, Examples) else _suppress(preprocessing, features)), labels, weights
+    return (_suppress(preprocessing, features) if isinstance(features, np.ndarray) else features), labels, weights
 
 
 def _suppress(preprocessing: Preprocessing, features: Matrix) -> Matrix:

@@ -32,7 +32,7 @@ def load_rows(recipe: Recipe, path: Path, *, labelled: bool) -> Rows:
     loaded, examples = _load(recipe, path, labelled=labelled)
     if not len(examples):
         raise ProgramError("load_data returned no examples.")
-    if recipe.is_script and isinstance(loaded, Placeholders):
+    if recipe.family.is_resident and isinstance(loaded, Placeholders):
         notes = tuple(usage_notes(recipe, loaded, examples))
         return Rows(len(examples), {}, {}, None, notes, examples=examples)
     if not isinstance(loaded, DataLoader) and expects_stacked_tuples(recipe, examples):

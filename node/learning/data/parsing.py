@@ -21,7 +21,6 @@ from node.learning.data.rows import MISSING, UNKNOWN, Codes, Floats, Mask, RowNu
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
 from node.learning.spec.columns import Categorical, Column, Date, Numeric, Survival
-from node.learning.spec.families import WEIGHT_MAX, WEIGHT_MIN
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
@@ -123,9 +122,10 @@ def _weights(recipe: Recipe, column: _Column) -> Floats:
     values = _floats(column, (), "sample weights must be numeric")
     column.reject_where(np.isnan(values), "the sample weight is missing; fill it in, or remove the row")
     column.reject_where(values <= 0, "the sample weight must be greater than 0; remove rows that should not count")
-    if recipe.is_trees:
-        limits = f"trees need sample weights from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}; rescale them, or remove the row"
-        column.reject_where((values < WEIGHT_MIN) | (values > WEIGHT_MAX), limits)
+    if recipe.family.weight_range is not None:
+        low, high = recipe.family.weight_range
+        limits = f"{recipe.family.name} need sample weights from {low:g} to {high:g}; rescale them, or remove the row"
+        column.reject_where((values < low) | (values > high), limits)
     return values
 
 

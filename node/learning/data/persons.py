@@ -10,19 +10,22 @@ from collections.abc import Callable
 from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 import pyarrow as pa
 
 from node.base.limits import GROUP_IDS
-from node.learning.data.datasets import Examples
 from node.learning.data.rows import Indices, Mask, Rows
 from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, file_source, find_person_column, is_na, parse_read_as, plain
+
+if TYPE_CHECKING:
+    # For annotations only: this module must not load torch.
+    from node.learning.data.datasets import Examples
 from node.tables.normalization import normalize_text
 
 NO_GROUP_IDS: Final = (
@@ -109,13 +112,15 @@ def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
         if column is None:
             return []
         unit, source, count, persons = column.name, f"column {column.name}", column.rows, column.persons
+    if persons >= count:
+        return []
     return [
         f"WARNING: this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} "
         f"rows; to protect persons, the job needs unit = {json.dumps(unit, ensure_ascii=False)} in [privacy]"
-    ] * (persons < count)
+    ]
 
 
-def _group_ids(examples: Examples) -> pa.Array:
+def _group_ids(examples: "Examples") -> pa.Array:
     if examples.groups is None:
         raise ProgramError(NO_GROUP_IDS)
     return pa.array([id_.decode(errors="backslashreplace") for id_ in examples.group_ids()], pa.string())

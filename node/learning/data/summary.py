@@ -58,7 +58,7 @@ def summarize(
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append(
             "no examples are held out, so you cannot evaluate the job's models: give the program an evaluation"
-            if recipe.has_own_loop
+            if recipe.family.owns_loop
             else "no examples are held out, so you cannot evaluate the job's models: add examples or groups"
         )
     if rows.labels is None:
@@ -130,7 +130,7 @@ def _notes_on_units(recipe: Recipe, labels: Floats) -> Iterator[str]:
 def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     """Return warnings about classes that are too small, and about data with a single class."""
     names = recipe.classes or ("0", "1")
-    if recipe.is_trees:
+    if not recipe.family.excludes_rare_classes:
         # Excluding rows would make the trees depend on how the rows are partitioned.
         require_enough_examples(len(labels))
         is_trainable = np.ones(len(labels), np.bool_)

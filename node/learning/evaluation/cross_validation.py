@@ -6,24 +6,15 @@ from typing import Any
 
 import numpy as np
 
-from node.base.types import OrgId
+from node.learning.backends import backend_for
+from node.learning.backends.interface import LocalJob, Split
 from node.learning.data.examples import read_rows
-from node.learning.data.features import statistics_of, training_data
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.persons import person_indices, with_persons
 from node.learning.data.rows import Floats
-from node.learning.evaluation.baseline import train_rounds
-from node.learning.evaluation.tree_baseline import train_trees
-from node.learning.evaluation.validation import evaluate_rows
-from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE
-from node.learning.spec.statistics import combine
-from node.learning.spec.trees import Trees
-from node.learning.training.initial_model import prepare_from
-from node.learning.training.start_model import with_start_file
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
@@ -33,7 +24,9 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
 
     Trees have their number of rounds in the recipe, and ignore `rounds`.
     """
-    recipe, start = with_start_file(JobSpec.parse(recipe_json).recipe)
+    recipe = JobSpec.parse(recipe_json).recipe
+    backend = backend_for(recipe)
+    recipe, start = backend.with_start(recipe)
     # The task's owner gets the score. It wrote the recipe, which the data's owner does not review.
     recipe = recipe.model_copy(update={"reproducible": not os.environ.get(SECRET_SEEDS_VARIABLE)})
     rows = read_rows(recipe, data, labelled=True)
@@ -50,27 +43,15 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     )
     if not train_rows.count or not test_rows.count:
         raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
-    if isinstance(recipe.model, Trees):
+    split: Split = (train_rows, None)
+    if backend.stops_early:
         # As in a job, the validation rows decide when to stop. They come from the training folds.
         is_held_out = held_out_mask(recipe, rows, data, b"")[row_folds != fold]
         fitting, held_out = (train_rows.part(np.flatnonzero(mask)) for mask in (~is_held_out, is_held_out))
-        split = (fitting, held_out) if fitting.count and held_out.count else (train_rows, None)
-        preprocessing, forest = train_trees(recipe, [split], recipe.model.n_estimators)
-        return evaluate_rows(preprocessing, encode_forest(forest), test_rows)
-    scaling = combine(recipe, {OrgId("alone"): statistics_of(recipe, train_rows)}, withheld=False)
-    preprocessing, parameters = prepare_from(recipe, scaling, start)
-    features, labels, weights = training_data(preprocessing, train_rows)
-    *_, parameters = train_rounds(
-        preprocessing,
-        parameters,
-        features,
-        labels,
-        rounds,
-        weights,
-        persons=person_indices(train_rows),
-        secret_seeds=True,
-    )
-    return evaluate_rows(preprocessing, parameters, test_rows, secret_seeds=needs_secret_seeds(recipe))
+        if fitting.count and held_out.count:
+            split = (fitting, held_out)
+    model = backend.fit_local(LocalJob(recipe, start, [split], backend.own_rounds(recipe) or rounds, is_protected=True))
+    return backend.score(model, test_rows, is_shared=True)[0]
 
 
 def _folds(labels: Floats, folds: int, *, is_number: bool) -> np.ndarray[Any, np.dtype[np.int64]]:

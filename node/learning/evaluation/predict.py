@@ -4,35 +4,22 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 import pyarrow
 
+from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
-from node.learning.data.features import lazy_features_of
-from node.learning.data.rows import Rows
-from node.learning.data.scan import describe_examples
-from node.learning.data.streams import SHUFFLED_STREAM
-from node.learning.evaluation.forest_outputs import forest_outputs, notes_on_categories
 from node.learning.evaluation.outputs import flat_columns
-from node.learning.evaluation.validation import evaluate_rows, outputs_on
-from node.learning.program.errors import NoPredictionsError, ProgramError
-from node.learning.program.loader import program_function
+from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import Program, Recipe
-from node.learning.training.model import predict_each
+from node.learning.spec.recipe import Recipe
 from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
-
-_SUSPECT_ROWS_MIN: Final = 10
-_SUSPECT_SPAN_MIN: Final = 0.25
-"""The logits of a barely trained model can lie between 0 and 1 too, but they are all alike."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,24 +59,16 @@ def predict(
     Raises:
         LearnerError: The model or the data is invalid, or a column that is not in `accepted` is out of range.
     """
-    preprocessing, parameters = _open(file)
-    rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
-    for line in (*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)):
+    preprocessing, _ = model = _open(file)
+    recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
+    rows = read_rows(recipe, data, labelled=False, read_as=read_as)
+    for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
         note(line)
-    recipe = preprocessing.recipe
-    if recipe.is_trees:
-        return [_for_user(recipe, output) for output in forest_outputs(recipe, decode_forest(parameters), rows)]
-    if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
-        raise ProgramError(SHUFFLED_STREAM)
-    outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+    outputs = backend.predict(model, rows, note)
     if recipe.label is None:
-        return outputs
-    if dropped := [index for index, output in enumerate(outputs) if output is None]:
-        note(f"{describe_examples(dropped)} no prediction, because collate drops them")
-    for line in probability_warnings(recipe, outputs):
-        note(line)
+        return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]
 
 
@@ -97,42 +76,6 @@ def _for_user(recipe: Recipe, output: Any) -> Any:
     # Only maps of probabilities, such as masks, stay arrays.
     output = output.tolist() if output.ndim == bool(recipe.classes) else output
     return dict(zip(recipe.classes, output, strict=True)) if recipe.classes else output
-
-
-def probability_warnings(recipe: Recipe, outputs: Sequence[Any]) -> list[str]:
-    """Warn if a program's logits look like probabilities, to which Lepton applies a second sigmoid or softmax."""
-    outputs = [output for output in outputs if output is not None]
-    if not isinstance(recipe.model, Program) or not recipe.is_classification or len(outputs) < _SUSPECT_ROWS_MIN:
-        return []
-    if any(output.ndim != bool(recipe.classes) for output in outputs):
-        return []
-    probabilities = np.clip(np.array(outputs), 1e-12, 1 - 1e-12)
-    if recipe.classes:
-        # Softmax ignores a constant, so restore the one with which each row sums to 1.
-        logits = np.log(probabilities)
-        logits += (1 - logits.sum(1, keepdims=True)) / len(recipe.classes)
-    else:
-        logits = np.log(probabilities / (1 - probabilities))
-    if logits.min() < -1e-4 or logits.max() > 1 + 1e-4 or np.ptp(logits) < _SUSPECT_SPAN_MIN:
-        return []
-    source = "the model" if program_function(recipe, "predict") is None else "predict"
-    return [
-        f"all outputs of {source} lie between 0 and 1. If they are probabilities, Lepton's are wrong, because it "
-        "expects logits: remove the final sigmoid or softmax, or define predict(model, batch) to return logits"
-    ]
-
-
-def predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> list[str]:
-    """Warn if a program's `predict` fails on the first batch. Without a label, a job never calls it."""
-    if preprocessing.recipe.label is not None or program_function(preprocessing.recipe, "predict") is None:
-        return []
-    try:
-        next(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)), None)
-    except NoPredictionsError:
-        return []
-    except LearnerError as error:
-        return [f"the job can train, but `lepton model predict` would fail, so fix predict before you propose. {error}"]
-    return []
 
 
 def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
@@ -205,7 +148,7 @@ def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
     preprocessing, parameters = _open(file)
     rows = read_rows(preprocessing.recipe, data, labelled=True)
     assert rows.labels is not None, "the model has a 0/1 label"
-    outputs = outputs_on(preprocessing, parameters, rows)
+    outputs = backend_for(preprocessing.recipe).outputs((preprocessing, parameters), rows)
     return [int(label) for label in outputs.labels], outputs.predictions.tolist()
 
 

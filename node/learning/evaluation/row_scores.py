@@ -5,12 +5,12 @@ from pathlib import Path
 
 import numpy as np
 
+from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs, suspected_codes
 from node.learning.data.examples import read_rows
 from node.learning.data.rows import untransformed
 from node.learning.evaluation.reports import JobSplit
 from node.learning.evaluation.scoring import validation_mask
-from node.learning.evaluation.validation import outputs_on
 from node.learning.spec.columns import Numeric
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
@@ -41,7 +41,7 @@ def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_a
         raise LearnerError(
             "Validation needs one label for each example. Score this model with `lepton model evaluate`."
         )
-    outputs = outputs_on(preprocessing, parameters, rows)
+    outputs = backend_for(recipe).outputs((preprocessing, parameters), rows)
     labels = untransformed(recipe.label, outputs.labels) if isinstance(recipe.label, Numeric) else outputs.labels
     predictions = outputs.predictions[:, 1] if recipe.classes else outputs.predictions
     return RowScores(labels.astype("<f8").tobytes(), predictions.astype("<f8").tobytes(), notes)

@@ -14,15 +14,15 @@ from typing import Final
 
 import numpy as np
 
+from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
 from node.learning.data.persons import is_published_count, with_persons
 from node.learning.data.rows import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
-from node.learning.evaluation.forest_outputs import notes_on_categories
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
-from node.learning.evaluation.validation import LabelledOutputs, evaluate_rows, evaluate_with_outputs, outputs_on
+from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
@@ -30,7 +30,6 @@ from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.ml.ports import LearnerError
-from node.ml.selection import Selection
 
 BLOCKS: Final = 20
 T_95: Final = 2.093
@@ -69,13 +68,10 @@ def report_on(
         rows, is_held_out, all_groups = read_approved(recipe, data, split, read_as)
     # An older model's program was never checked, and cannot be changed.
     notes = check_classes(rows, is_strict=recipe.follows_pytorch)
-    notes += [*rows.reading, *rows.notes, *notes_on_categories(preprocessing, parameters, rows)]
-    if split is None and recipe.is_script and rows.examples is not None:
-        if (own := rows.examples.own_split()) is None or not own.any():
-            raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")
-        notes.append("the script evaluates only the part of this data that it uses for validation")
-        rows = rows.part(np.flatnonzero(own))
+    backend = backend_for(recipe)
+    notes += [*rows.reading, *rows.notes, *backend.notes_on_categories((preprocessing, parameters), rows)]
     if split is None:
+        rows = backend.rows_to_score(rows, notes.append)
         notes[:0] = check_inputs(preprocessing, rows, accepted)
         if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
@@ -121,10 +117,16 @@ def validation_mask(recipe: Recipe, rows: Rows, data: Path, split: JobSplit) -> 
     return is_held_out
 
 
+def evaluate_rows(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> Evaluation:
+    """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`."""
+    return backend_for(preprocessing.recipe).score((preprocessing, parameters), rows)[0]
+
+
 def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: Hashes) -> Scores:
     """Score parameters on labelled rows. `groups` has a random id for each row's group. Raises `LearnerError`."""
-    recipe, selection = preprocessing.recipe, selection_in(preprocessing.recipe)
-    evaluation, outputs = evaluate_with_outputs(preprocessing, parameters, rows)
+    recipe, selection = preprocessing.recipe, JobSpec.from_json(preprocessing.recipe.model_dump(mode="json")).selection
+    backend = backend_for(recipe)
+    evaluation, outputs = backend.score((preprocessing, parameters), rows)
     values, replicates = _values(evaluation), {}
     distinct, ranks = np.unique(groups, return_inverse=True)
     # A program that splits its own data cannot evaluate a part of it.
@@ -132,7 +134,7 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
         blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
         if outputs is not None and rows.labels is not None:
             paired, masks = _outputs_by_block(preprocessing, parameters, rows, outputs, blocks)
-            built_in = _values(outputs.evaluate(recipe))
+            built_in = _values(backend.measure(recipe, outputs))
             # A program's `evaluate` may return its own metric under the name of a built-in one.
             standard = {name: value for name, value in values.items() if built_in.get(name) == value}
             replicates = _jackknife(recipe, paired, masks, standard)
@@ -167,11 +169,6 @@ def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: Mode
     return Difference(model, baseline, estimate, "better" if (estimate.value > 0) == first.report.maximize else "worse")
 
 
-def selection_in(recipe: Recipe) -> Selection:
-    """The job's selection metric."""
-    return JobSpec.from_json(recipe.model_dump(mode="json")).selection
-
-
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
     """The groups of a file's rows, if the job has groups and the file identifies them."""
     if rows.examples is None and not isinstance(recipe.privacy_unit or recipe.held_out, str):
@@ -188,7 +185,8 @@ def _outputs_by_block(
     """Outputs with a mask of each block's. If a program may have reordered them, each block is computed on its own."""
     if rows.examples is None or not (rows.examples.has_own_collate or rows.examples.is_stream):
         return outputs, blocks
-    parts = [outputs_on(preprocessing, parameters, rows.part(np.flatnonzero(block))) for block in blocks]
+    backend = backend_for(preprocessing.recipe)
+    parts = [backend.outputs((preprocessing, parameters), rows.part(np.flatnonzero(block))) for block in blocks]
     joined = LabelledOutputs(*map(np.concatenate, zip(*((one.labels, one.predictions) for one in parts), strict=True)))
     owners = np.repeat(np.arange(BLOCKS), [len(part.labels) for part in parts])
     return joined, [owners == block for block in range(BLOCKS)]
@@ -197,7 +195,8 @@ def _outputs_by_block(
 def _jackknife(
     recipe: Recipe, outputs: LabelledOutputs, blocks: Sequence[Mask], values: Mapping[str, float]
 ) -> dict[str, Floats]:
-    rests = [LabelledOutputs(outputs.labels[~block], outputs.predictions[~block]).evaluate(recipe) for block in blocks]
+    measure = backend_for(recipe).measure
+    rests = [measure(recipe, LabelledOutputs(outputs.labels[~block], outputs.predictions[~block])) for block in blocks]
     return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, values).items()}
 
 

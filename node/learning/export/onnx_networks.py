@@ -1,5 +1,6 @@
 """The part of an ONNX graph that computes a logistic model, an MLP or a program, from raw columns."""
 
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
@@ -8,11 +9,23 @@ from onnx import TensorProto, compose, helper
 from node.learning.data.binning import bins_of
 from node.learning.export.onnx_columns import MISSING, booleans, category_codes, date_parts, numbers
 from node.learning.export.onnx_graph import Graph
+from node.learning.export.onnxfile import OPSET
+from node.learning.export.tracing import trace
 from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Column, Date, Numeric
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.recipe import Program
 
 EXAMPLES: Final = "examples"
+
+
+def network_outputs(graph: Graph, preprocessing: Preprocessing, parameters: bytes, sample: Path | None) -> str:
+    """Add the inputs and the model. A program with `load_data` needs `sample` to determine the input shape."""
+    if isinstance(preprocessing.recipe.model, Program):
+        return program(graph, trace(preprocessing, parameters, sample, OPSET), encoded_columns(graph, preprocessing))
+    features = encoded_columns(graph, preprocessing)
+    assert features is not None, "only a program can have no columns"
+    return network(graph, preprocessing, parameters, features)
 
 
 def encoded_columns(graph: Graph, preprocessing: Preprocessing) -> str | None:

@@ -7,22 +7,16 @@ A program with `load_data` instead has the single input `examples`, in the forma
 Values are interpreted as in `table.read_rows`, and a run fails on any value that it would reject.
 """
 
-from pathlib import Path
+from collections.abc import Callable
 from typing import Any, Final
 
 import onnx
 from onnx import TensorProto, helper
 
 from node.learning.export.onnx_graph import Graph
-from node.learning.export.onnx_networks import encoded_columns, network, program
-from node.learning.export.onnx_trees import forest_outputs
-from node.learning.export.tracing import trace
 from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.forest_codec import forest_of
-from node.learning.spec.modelfile import open_model
-from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.privacy import describe_privacy
-from node.learning.spec.recipe import Program
 
 OPSET: Final = 20
 """The first opset with RegexFullMatch."""
@@ -30,23 +24,14 @@ IR_VERSION: Final = 10
 """The IR version that PyTorch's exporter writes."""
 
 
-def write_onnx(file: bytes, data: Path | None = None) -> bytes:
-    """Convert a model file to an ONNX model with the same outputs as `predict`. Raises `LearnerError`.
+def write_onnx(preprocessing: Preprocessing, add_model: Callable[[Graph], str], *, is_standardized: bool) -> bytes:
+    """Return an ONNX model with the same outputs as `predict`. Raises `LearnerError`.
 
-    For a program with `load_data`, `data` is required to determine the input shape.
+    `add_model` adds the inputs and the model to a graph, and returns its logits or values. `is_standardized` says
+    whether those values are standardized rather than in the label's units.
     """
-    preprocessing_json, parameters = open_model(file)
-    preprocessing = read_preprocessing(preprocessing_json)
     graph = Graph()
-    if preprocessing.recipe.is_trees:
-        outputs = forest_outputs(graph, preprocessing, forest_of(preprocessing, parameters))
-    elif isinstance(preprocessing.recipe.model, Program):
-        outputs = program(graph, trace(preprocessing, parameters, data, OPSET), encoded_columns(graph, preprocessing))
-    else:
-        features = encoded_columns(graph, preprocessing)
-        assert features is not None, "only a program can have no columns"
-        outputs = network(graph, preprocessing, parameters, features)
-    output = _prediction(graph, preprocessing, outputs)
+    output = _prediction(graph, preprocessing, add_model(graph), is_standardized)
     model = helper.make_model(
         helper.make_graph(graph.nodes, "lepton", graph.inputs, [output], graph.constants),
         opset_imports=[helper.make_opsetid("", OPSET)],
@@ -64,7 +49,7 @@ def write_onnx(file: bytes, data: Path | None = None) -> bytes:
     return content
 
 
-def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str) -> Any:
+def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str, is_standardized: bool) -> Any:
     """Add the graph's output: a probability, class probabilities, a regression value or a risk score."""
     recipe = preprocessing.recipe
     if isinstance(recipe.label, Survival):
@@ -76,7 +61,7 @@ def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str) -> Any
     if not isinstance(recipe.label, Numeric):
         graph.add("Sigmoid", [outputs])
         return _output(graph, f"{recipe.label_name}_probability", 1)
-    if recipe.is_trees:
+    if not is_standardized:
         graph.add("Identity", [outputs])
         return _output(graph, f"{recipe.label_name}_predicted", 1)
     scaling = preprocessing.numeric[recipe.label.name]

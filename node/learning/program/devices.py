@@ -84,7 +84,7 @@ def why_gpu_unused() -> str | None:
     return why_unavailable("cuda") if requested_device() == "auto" and has_nvidia_gpu() else None
 
 
-def describe_device(*, has_own_loop: bool = False) -> str:
+def describe_device(*, owns_loop: bool = False) -> str:
     """Name the model's device for the operator, or before there is a model, the device that it would get.
 
     Raises `DeviceError`.
@@ -92,7 +92,7 @@ def describe_device(*, has_own_loop: bool = False) -> str:
     if (reason := why_gpu_unused()) is not None:
         return f"cpu, although this machine has a GPU: {reason}"
     preferred = preferred_device()
-    if has_own_loop and preferred.type != "cpu":
+    if owns_loop and preferred.type != "cpu":
         return f"{_name_of(preferred)}, if the program's own code selects it"
     if preferred.type == "cpu" or requested_device() != "auto":
         return _name_of(preferred)

@@ -335,7 +335,7 @@ def _custom_loop(
     with wrap_program_errors("train"), ProximalTerm(network, recipe.training.proximal_mu).in_torch_optimizers():
         loss = custom(network, batches, config)
     network.zero_grad()
-    if loss is None and recipe.has_own_loop:
+    if loss is None and recipe.family.owns_loop:
         return math.nan
     if loss is None:
         batch = batches.sample()

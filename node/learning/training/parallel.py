@@ -47,8 +47,6 @@ class Rank:
 
 def why_one_process(recipe: Recipe) -> str | None:
     """Why the job's batches cannot be split across ranks, or None. Raises `ProgramError`."""
-    if recipe.is_trees:
-        return "the histograms of trees are not split"
     if recipe.privacy is not None:
         return "differential privacy clips and adds noise in one place"
     if isinstance(recipe.label, Survival):

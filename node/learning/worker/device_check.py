@@ -19,7 +19,7 @@ from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId
 from node.learning.spec.modelfile import start_of
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import DevicesReply
+from node.learning.worker.messages import DevicesReply, DevicesRequest
 from node.ml.devices import DeviceReport, DeviceTest
 from node.ml.ports import LearnerError, PreparedModel, Trained
 
@@ -84,7 +84,7 @@ class DeviceCheck:
         learner = self._learner(device)
         try:
             async with asyncio.timeout(TEST_TIMEOUT_S):
-                return (await learner.call(_JOB, {"do": "devices"}, [json.dumps(_RECIPE).encode()], DevicesReply))[0]
+                return (await learner.call(_JOB, DevicesRequest(), [json.dumps(_RECIPE).encode()], DevicesReply))[0]
         except TimeoutError as error:
             raise LearnerError(f"PyTorch did not list the devices within {TEST_TIMEOUT_S:g} s.") from error
         finally:

@@ -122,7 +122,7 @@ class Host:
         try:
             reply, body = await self._learner.call(
                 _JOB,
-                header["request"],
+                messages.parse_request(header["request"]),
                 parts,
                 getattr(messages, header["reply"]),
                 lines.append,

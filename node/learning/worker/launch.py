@@ -12,6 +12,7 @@ from typing import Final
 
 from node.base.environment import child_environment
 from node.base.gpus import gpu_files
+from node.learning.spec.families import TABULAR
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings, WorkerOutputs, explain_full_scratch
 from node.ml.ports import LearnerError
@@ -23,6 +24,8 @@ from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, 
 
 WORKERS_VARIABLE: Final = "LEPTON_WORKERS"
 """Holds the number of ranks that train together."""
+BACKEND_VARIABLE: Final = "LEPTON_BACKEND"
+"""Names the backend that the worker imports when it starts."""
 SHARED_MEMORY_MB: Final = 4096
 """The size of /dev/shm, through which data loader workers pass batches, if there is no memory limit."""
 MEMORY_ADVICE: Final = "Raise `memory_mb` in [learning] of node.toml, or use a smaller model or batch."
@@ -47,6 +50,7 @@ class Launch:
     hardware: Mapping[str, str]
     """Environment variables that select the device and the numbers of threads and ranks."""
     memory_mb: int | None
+    backend: str = TABULAR.backend
     source: str | None = None
     """The program's source. None disables programs in the worker."""
     files: Mapping[str, Path] = field(default_factory=dict)
@@ -79,7 +83,7 @@ class StartedWorker:
     async def start(self, *, as_archive: bool) -> None:
         """Start the process. `as_archive` presents a data folder as a ZIP file. Raises `LearnerError`."""
         launch = self._launch
-        environment = {**child_environment(), **_ENVIRONMENT, **launch.hardware}
+        environment = {**child_environment(), **_ENVIRONMENT, **launch.hardware, BACKEND_VARIABLE: launch.backend}
         sandbox = SandboxCommand(list(launch.command))
         has_ranks = launch.hardware.get(WORKERS_VARIABLE, "1") != "1"
         if has_ranks:

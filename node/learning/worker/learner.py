@@ -6,12 +6,10 @@ passes through `output_checks`. This module must not import torch or pyarrow.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Protocol
-
-import psutil
+from typing import Final, Protocol
 
 from node.base.types import Digest, OrgId
 from node.learning.evaluation.reports import JobSplit
@@ -27,25 +25,33 @@ from node.learning.spec.recipe import (
     StartVersion,
 )
 from node.learning.worker import messages, output_checks
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
+from node.learning.worker.launch import WORKERS_VARIABLE, Launch
+from node.learning.worker.local import LocalWorker
 from node.learning.worker.local_state import read_local, write_local
-from node.learning.worker.messages import FinalReply
+from node.learning.worker.messages import (
+    AnyRequest,
+    ContributeRequest,
+    EvaluateRequest,
+    FinalReply,
+    FinishRequest,
+    LoadRequest,
+    ScoresRequest,
+    StartRequest,
+    StatisticsRequest,
+    TrainRequest,
+)
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
-from node.ml.ports import DeviceError, Histograms, LearnerError, PreparedModel, RowScores, Statistics, Trained
+from node.ml.ports import Contributed, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
 from node.programs.bundle import BundleError
 from node.programs.extra_files import ExtraFileError, ExtraFiles
-from node.programs.framing import FrameError, cut_body
 from node.programs.output import SETUP
-from node.programs.process import GONE, ChildProcess
 from node.programs.requirements import RequirementError, require_installed
 from node.programs.sandbox import uses_sandbox
 
 PROCESSES_MAX: Final = 4
 """Limit on concurrent workers. At the limit, the least recently used idle worker is stopped."""
-_LEDGER_RECIPE_REQUESTS: Final = ("statistics", "start")
-"""The requests whose first part is a recipe as the ledger has it."""
 
 
 class JobProcess(Protocol):
@@ -76,7 +82,7 @@ class JobProcess(Protocol):
 
     async def call(
         self,
-        request: Mapping[str, Any],
+        request: AnyRequest,
         parts: Sequence[bytes],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
@@ -161,7 +167,7 @@ class ProcessLearner:
         self._allows = allows
         self._memory_mb = memory_mb
         self._hardware = {DEVICE_VARIABLE: device, THREADS_VARIABLE: str(threads), WORKERS_VARIABLE: str(workers)}
-        self._create: Callable[[Launch], JobProcess] = remote or _Process
+        self._create: Callable[[Launch], JobProcess] = remote or LocalWorker
         limit = () if memory_mb is None else (str(memory_mb),)
         self._command = tuple(command or in_background("node.learning.worker.process", *limit))
         self._processes: dict[Digest, JobProcess] = {}
@@ -171,13 +177,13 @@ class ProcessLearner:
         """Describes the device that a worker last reported, at a job's approval or after a round."""
 
     async def statistics(self, job: Digest, recipe: bytes, data: Path) -> Statistics:
-        return await self._statistics(job, recipe, data)
+        return await self._statistics(job, recipe, data, StatisticsRequest(split_key=self._split_key))
 
     async def review(self, job: Digest, recipe: bytes, data: Path, read_as: Sequence[str]) -> Statistics:
-        return await self._statistics(job, recipe, data, read_as=list(read_as), finds_codes=True)
+        request = StatisticsRequest(split_key=self._split_key, read_as=tuple(read_as), finds_codes=True)
+        return await self._statistics(job, recipe, data, request)
 
-    async def _statistics(self, job: Digest, recipe: bytes, data: Path, **options: Any) -> Statistics:
-        request = {"do": "statistics", "split_key": self._split_key, **options}
+    async def _statistics(self, job: Digest, recipe: bytes, data: Path, request: StatisticsRequest) -> Statistics:
         reply, parts = await self.call(job, request, [recipe], messages.StatisticsReply, data=data)
         notes = (*(self._processes[job].notes if job in self._processes else ()), *reply.notes)
         await asyncio.to_thread(output_checks.check_statistics, recipe, parts[0])
@@ -186,7 +192,7 @@ class ProcessLearner:
 
     async def start(self, job: Digest, recipe: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:
         """Build the recipe's program and return its start file."""
-        _, (file,) = await self.call(job, {"do": "start", "version": version}, [recipe], messages.StartReply)
+        _, (file,) = await self.call(job, StartRequest(version=version), [recipe], messages.StartReply)
         return file
 
     async def prepare(
@@ -203,9 +209,7 @@ class ProcessLearner:
         process = self._processes.get(job)
         if process is not None and process.has_loaded(preprocessing, data):
             return
-        await self.call(
-            job, {"do": "load", "split_key": self._split_key}, [preprocessing], messages.LoadReply, data=data
-        )
+        await self.call(job, LoadRequest(split_key=self._split_key), [preprocessing], messages.LoadReply, data=data)
 
     async def train(
         self,
@@ -216,7 +220,7 @@ class ProcessLearner:
         base: bytes,
         progress: Callable[[str], None],
     ) -> Trained:
-        request = {"do": "train", "split_key": self._split_key, "training_round": training_round, "org": self._org}
+        request = TrainRequest(split_key=self._split_key, training_round=training_round, org=self._org)
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
         report = output_checks.checked_progress(recipe, progress)
         local = await self._local(job, training_round - 1)
@@ -227,18 +231,18 @@ class ProcessLearner:
         await self._log(job, reply.notes)
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
 
-    async def histograms(
+    async def contribute(
         self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
-    ) -> Histograms:
-        request = {"do": "histograms", "split_key": self._split_key, "evaluates": evaluates}
-        reply, (words,) = await self.call(job, request, [preprocessing, state], messages.HistogramsReply, data=data)
+    ) -> Contributed:
+        request = ContributeRequest(split_key=self._split_key, evaluates=evaluates)
+        reply, (words,) = await self.call(job, request, [preprocessing, state], messages.ContributeReply, data=data)
         if reply.metrics is None:
-            return Histograms(words)
+            return Contributed(words)
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
-        return Histograms(words, output_checks.checked_evaluation(recipe, reply.metrics))
+        return Contributed(words, output_checks.checked_evaluation(recipe, reply.metrics))
 
     async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
-        request = {"do": "evaluate", "split_key": self._split_key}
+        request = EvaluateRequest(split_key=self._split_key)
         parts, local = [preprocessing, parameters], await self._local(job)
         reply, _ = await self.call(job, request, parts, messages.EvaluateReply, data=data, local=local)
         recipe = await asyncio.to_thread(output_checks.recipe_in, preprocessing)
@@ -254,7 +258,7 @@ class ProcessLearner:
     ) -> RowScores:
         """Run `row_scores.row_scores` in the job's worker."""
         preprocessing, _ = await asyncio.to_thread(open_model, model)
-        request = {"do": "scores", "split": split and asdict(split), "read_as": list(read_as)}
+        request = ScoresRequest(split=split, read_as=tuple(read_as))
         reply, parts = await self.call(job, request, [preprocessing, model], messages.ScoresReply, data=data)
         if len(parts[0]) != len(parts[1]):
             raise LearnerError("The training process sent different numbers of labels and predictions.")
@@ -264,7 +268,7 @@ class ProcessLearner:
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
     ) -> None:
         # A job that stops early discards a round that this member has trained.
-        request, local = {"do": "finish", "split_key": self._split_key}, await self._local(job, training_round)
+        request, local = FinishRequest(split_key=self._split_key), await self._local(job, training_round)
         await self.call(job, request, [preprocessing, parameters], messages.LoadReply, data=data, local=local)
 
     async def _local(self, job: Digest, training_round: int | None = None) -> bytes | None:
@@ -272,7 +276,7 @@ class ProcessLearner:
         if self._models_of is None or self._recipe_of is None:
             return None
         spec = JobSpec.lenient(self._recipe_of(job))
-        if not spec.is_script:
+        if not spec.family.is_resident:
             return None
         return await asyncio.to_thread(read_local, self._models_of(job), spec, training_round)
 
@@ -304,7 +308,7 @@ class ProcessLearner:
     async def call(
         self,
         job: Digest,
-        request: Mapping[str, Any],
+        request: AnyRequest,
         parts: Sequence[bytes],
         reply_type: type[FinalReply],
         progress: Callable[[str], None] = lambda _line: None,
@@ -319,8 +323,8 @@ class ProcessLearner:
         if parts[0] != approved:
             # A worker is set up for one program, and would run any other with that program's permissions.
             await asyncio.to_thread(approval.require_approved, approved, parts[0])
-        if data is not None and self._read_as_of is not None and "read_as" not in request:
-            request = {**request, "read_as": list(await self._read_as_of(job))}
+        if data is not None and self._read_as_of is not None and request.read_as is None:
+            request = request.model_copy(update={"read_as": tuple(await self._read_as_of(job))})
         if job not in self._processes:
             await self._make_room()
         if job not in self._processes:
@@ -331,12 +335,14 @@ class ProcessLearner:
         process = self._processes.pop(job)
         self._processes[job] = process
         if self._org in (participants := self._participants_of(job)):
-            request = {**request, "partition": f"{participants.index(self._org)}/{len(participants)}"}
-        if self._rounds_of is not None and (spec := JobSpec.lenient(approved)).is_script:
+            request = request.model_copy(update={"partition": f"{participants.index(self._org)}/{len(participants)}"})
+        if self._rounds_of is not None and (spec := JobSpec.lenient(approved)).family.is_resident:
             before = 0 if spec.start is None else spec.start.rounds
-            request = {**request, "first_round": before + 1, "total_rounds": before + self._rounds_of(job)}
+            request = request.model_copy(
+                update={"first_round": before + 1, "total_rounds": before + self._rounds_of(job)}
+            )
         if local is not None:
-            request, parts = {**request, "has_local": True}, [parts[0], local, *parts[1:]]
+            request, parts = request.model_copy(update={"has_local": True}), [parts[0], local, *parts[1:]]
         self._stages[job] = _stage(request)
         try:
             return await process.call(request, parts, reply_type, progress, data)
@@ -351,8 +357,9 @@ class ProcessLearner:
     def _launch_for(self, job: Digest, document: bytes) -> Launch:
         """Determine how to launch the worker for an encoded recipe or preprocessing. Blocks; raises `LearnerError`."""
         output = None if self._output is None else partial(self._output, job)
-        launch = Launch(self._command, self._hardware, self._memory_mb, output=output)
-        program = JobSpec.within(document).program
+        spec = JobSpec.within(document)
+        launch = Launch(self._command, self._hardware, self._memory_mb, backend=spec.family.backend, output=output)
+        program = spec.program
         if program is None:
             return launch
         source = self._allowed_source(program)
@@ -392,183 +399,7 @@ class ProcessLearner:
             await self.close(idle)
 
 
-def _stage(request: Mapping[str, Any]) -> str:
-    if request["do"] == "train":
-        return f"round {request['training_round']}"
-    return SETUP if request["do"] in (*_LEDGER_RECIPE_REQUESTS, "load", "histograms") else "final"
-
-
-class _Process:
-    """Implements `JobProcess` on this machine."""
-
-    def __init__(self, launch: Launch) -> None:
-        self._launch = launch
-        self._archived: Path | None = None
-        """The data folder that the program needs as a ZIP file."""
-        self._lock = asyncio.Lock()
-        self._closed = False
-        self._worker: StartedWorker | None = None
-        self._loaded: tuple[bytes, Path | None] | None = None
-        """The preprocessing and data file of the running worker's last successful `load`."""
-
-    @property
-    def busy(self) -> bool:
-        return self._lock.locked()
-
-    @property
-    def process_id(self) -> int | None:
-        return None if self._worker is None else self._worker.process.pid
-
-    @property
-    def notes(self) -> tuple[str, ...]:
-        return () if self._worker is None else self._worker.notes
-
-    def worked_s(self) -> float | None:
-        pid = self.process_id
-        if pid is None:
-            return None
-        try:
-            process = psutil.Process(pid)
-            times = [entry.cpu_times() for entry in (process, *process.children(recursive=True))]
-        except psutil.Error:
-            return None
-        return sum(entry.user + entry.system for entry in times)
-
-    def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
-        return self._worker is not None and self._worker.process.lives and self._loaded == (preprocessing, data)
-
-    async def call(
-        self,
-        request: Mapping[str, Any],
-        parts: Sequence[bytes],
-        reply_type: type[FinalReply],
-        progress: Callable[[str], None],
-        data: Path | None = None,
-    ) -> tuple[FinalReply, list[bytes]]:
-        async with self._lock:
-            if request["do"] in _LEDGER_RECIPE_REQUESTS:
-                parts = [JobSpec.lenient(parts[0]).with_source(self._launch.source), *parts[1:]]
-            reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
-            if isinstance(reply, messages.ErrorReply) and self._worker and self._worker.needs_archive(reply.reason):
-                self._archived = data
-                await self._kill()
-                reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
-            if isinstance(reply, messages.LoadReply):
-                self._loaded = (parts[0], data)
-        if isinstance(reply, messages.ErrorReply):
-            reason = f"{reply.reason} {reply.codes}" if reply.codes and "finds_codes" in request else reply.reason
-            raise (DeviceError if reply.is_device_error else LearnerError)(reason)
-        return reply, body
-
-    async def _request_with_fallback(
-        self,
-        request: Mapping[str, Any],
-        parts: Sequence[bytes],
-        reply_type: type[FinalReply],
-        progress: Callable[[str], None],
-        data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
-        """If the worker dies while it trains with several ranks, replace it for good with one that trains alone."""
-        hardware, has_ranks = self._launch.hardware, False
-
-        def report(line: str) -> None:
-            nonlocal has_ranks
-            if line == messages.RANKS_LINE:
-                has_ranks = hardware[WORKERS_VARIABLE] != "1"
-            else:
-                progress(line)
-
-        try:
-            return await self._request(request, parts, reply_type, report, data)
-        except LearnerError as error:
-            if not has_ranks or self._closed or isinstance(error, OutputFolderFull):
-                raise
-            note = messages.ranks_failure(int(hardware[WORKERS_VARIABLE]), "the rest of the job", str(error))
-        self._launch = replace(self._launch, hardware={**hardware, WORKERS_VARIABLE: "1"})
-        reply, body = await self._request(request, parts, reply_type, progress, data)
-        if reply.kind == "done":
-            # The new worker has no ranks, and so no notes of its own.
-            return reply.model_copy(update={"notes": (note,)}), body
-        return reply, body
-
-    async def _request(
-        self,
-        request: Mapping[str, Any],
-        parts: Sequence[bytes],
-        reply_type: type[FinalReply],
-        progress: Callable[[str], None],
-        data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
-        if self._closed:
-            raise LearnerError("Cannot run the request: the job's training process was already shut down.")
-        worker = await self._start(data)
-        if data is not None:
-            request = {**request, "data": worker.path_of(data)}
-        has_replied = False
-        try:
-            reply, body = await _exchange(worker.process, request, parts, reply_type, progress)
-            await worker.finish_request()
-            if isinstance(reply, messages.ErrorReply):
-                reply = reply.model_copy(update={"reason": await worker.explain(reply.reason)})
-            has_replied = True
-            return reply, body
-        except FrameError as error:
-            raise LearnerError(
-                f"The training process sent an invalid reply ({error}). It will restart on the next request."
-            ) from error
-        except GONE as error:
-            worker.require_space()
-            raise LearnerError(messages.safe_line(await worker.process.why_it_ended())) from error
-        finally:
-            # After a cancellation or error, a late reply would be mistaken for the next request's.
-            if not has_replied:
-                await self._kill()
-
-    async def close(self) -> None:
-        """Close the worker's stdin so that it exits, and kill it if it doesn't."""
-        self._closed = True
-        try:
-            if self._worker is not None:
-                await self._worker.process.close()
-        finally:
-            await self._kill()
-
-    async def _start(self, data: Path | None) -> StartedWorker:
-        """Return the running worker. Start a new one if it died or cannot read this data."""
-        worker = self._worker
-        if worker is not None and worker.process.lives and worker.can_read(data):
-            return worker
-        await self._kill()
-        worker = StartedWorker(self._launch, data)
-        await worker.start(as_archive=data is not None and data == self._archived)
-        self._worker = worker
-        return worker
-
-    async def _kill(self) -> None:
-        worker, self._worker, self._loaded = self._worker, None, None
-        if worker is not None:
-            await worker.kill()
-
-
-async def _exchange(
-    running: ChildProcess,
-    request: Mapping[str, Any],
-    parts: Sequence[bytes],
-    reply_type: type[FinalReply],
-    progress: Callable[[str], None],
-) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
-    """Send a request, forward progress and return the reply. Raises `FrameError`, or one of `GONE` if it died."""
-    await running.send(request, parts)
-    while True:
-        header, body_length = await running.read_header()
-        reply = messages.read_reply(header, body_length, reply_type)
-        # The last part of a `train` request is the base model.
-        if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(parts[-1]):
-            raise FrameError(f"the new model has {reply.parts[0]} bytes, but the base model has {len(parts[-1])}")
-        if isinstance(reply, messages.TrainReply) and reply.parts[1:] and not request.get("has_local"):
-            raise FrameError("only a training script may return more than the new model")
-        if not isinstance(reply, messages.ProgressReply):
-            return reply, cut_body(reply.parts, await running.read_body(body_length))
-        progress(reply.line)
-        # Buffered reads don't yield, so a flood of progress messages could otherwise starve consensus.
-        await asyncio.sleep(0)
+def _stage(request: AnyRequest) -> str:
+    if isinstance(request, TrainRequest):
+        return f"round {request.training_round}"
+    return SETUP if isinstance(request, StatisticsRequest | StartRequest | LoadRequest | ContributeRequest) else "final"

@@ -16,7 +16,6 @@ from node.learning.spec.modelfile import preprocessing_of
 from node.ml.ports import LearnerError
 from node.programs.extra_files import digest_of
 
-LOCAL_BYTES_MAX: Final = 256 << 20
 _ANY_ROUND: Final = 2**63
 
 

@@ -1,25 +1,25 @@
-"""Schemas and size limits for the worker's replies.
+"""The requests to a job's worker, and its replies. Each is a frame's header; the docstrings list its parts.
 
 The worker may run untrusted programs, so each reply header is validated before its body is read. Text for the
 operator is escaped and shortened. `output_checks` decides what may reach other members.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Annotated, Any, Final, Literal, TypeVar
 
-from pydantic import AfterValidator, Field, StringConstraints, TypeAdapter, ValidationError
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
 from node.base.text import unsafe_character
-from node.learning.evaluation.reports import NOTES_MAX
+from node.learning.evaluation.reports import NOTES_MAX, JobSplit, Search
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
-from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX
+from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX, StartVersion
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.spec.trees import WORDS_MAX
-from node.learning.worker.local_state import LOCAL_BYTES_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation
+from node.ml.ports import LOCAL_BYTES_MAX
 from node.ml.selection import METRIC_NAME
 from node.programs.framing import BODY_BYTES_MAX, FrameError
 from node.programs.output import LINE_CHARACTERS_MAX, printable
@@ -58,6 +58,149 @@ def _shortened(text: str) -> str:
 
 Line = Annotated[str, AfterValidator(safe_line)]
 Notes = Annotated[tuple[Line, ...], AfterValidator(lambda notes: notes[:NOTES_MAX])]
+
+
+class Request(BaseModel):
+    """The fields of every request. Its first part is the job's recipe or preprocessing.
+
+    `ProcessLearner` fills in what it knows about the job.
+    """
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    data: str | None = None
+    """The path under which the worker finds the data."""
+    read_as: tuple[str, ...] | None = None
+    """The hints with which to read it. None stands for those of the job's approval."""
+    split_key: str = ""
+    """The secret that determines which rows are held out, in hexadecimal."""
+    partition: str | None = None
+    """The member's position among the participants, such as 0/4."""
+    first_round: int | None = None
+    total_rounds: int | None = None
+    """The numbers of the job's first and last round, for a program that owns its process."""
+    has_local: bool = False
+    """Whether the tensors that stay at this member are inserted as the second part."""
+
+
+class StatisticsRequest(Request):
+    """Validate and summarize the data. Parts: the recipe. Reply: `StatisticsReply`."""
+
+    do: Literal["statistics"] = "statistics"
+    finds_codes: bool = False
+    """Whether this is an approval's review, which also looks for missing codes."""
+
+
+class DevicesRequest(Request):
+    """List the devices that torch can use. Parts: any recipe. Reply: `DevicesReply`."""
+
+    do: Literal["devices"] = "devices"
+
+
+class StartRequest(Request):
+    """Build a program's start file. Parts: the recipe. Reply: `StartReply`."""
+
+    do: Literal["start"] = "start"
+    version: StartVersion
+
+
+class LoadRequest(Request):
+    """Prepare the data for the job's rounds. Parts: the preprocessing. Reply: `LoadReply`."""
+
+    do: Literal["load"] = "load"
+
+
+class TrainRequest(Request):
+    """Run a round of FedAvg. Parts: the preprocessing and the base parameters. Reply: `TrainReply`."""
+
+    do: Literal["train"] = "train"
+    training_round: int
+    org: str
+    secret: str | None = None
+    """Set only by rank 0, for the other ranks."""
+
+
+class ContributeRequest(Request):
+    """Compute the integers for an exact sum. Parts: the preprocessing and the state. Reply: `ContributeReply`."""
+
+    do: Literal["contribute"] = "contribute"
+    evaluates: bool
+
+
+class EvaluateRequest(Request):
+    """Evaluate a model on the held-out rows. Parts: the preprocessing and the parameters. Reply: `EvaluateReply`."""
+
+    do: Literal["evaluate"] = "evaluate"
+
+
+class FinishRequest(Request):
+    """End the job with its final model. Parts: the preprocessing and the parameters. Reply: `LoadReply`."""
+
+    do: Literal["finish"] = "finish"
+
+
+class TryRequest(Request):
+    """Run `dry_run.try_job`. Parts: the recipe. Reply: `JsonReply`."""
+
+    do: Literal["try"] = "try"
+    rounds: int
+    max_update: float | None
+
+
+class PredictRequest(Request):
+    """Run `predict.predict`. Parts: the preprocessing and the model file. Reply: `JsonReply`."""
+
+    do: Literal["predict"] = "predict"
+    accepted: tuple[str, ...]
+
+
+class ReportRequest(Request):
+    """Run `scoring.report_on`. Parts: the preprocessing and the model file. Reply: `JsonReply`."""
+
+    do: Literal["report"] = "report"
+    split: JobSplit | None
+    accepted: tuple[str, ...]
+
+
+class ScoresRequest(Request):
+    """Run `row_scores.row_scores`. Parts: the preprocessing and the model file. Reply: `ScoresReply`."""
+
+    do: Literal["scores"] = "scores"
+    split: JobSplit | None
+
+
+class FinetuneRequest(Request):
+    """Run `finetuning.finetune`. Parts: the preprocessing and the model file. Reply: `FinetuneReply`."""
+
+    do: Literal["finetune"] = "finetune"
+    split: JobSplit
+    search: Search
+
+
+class ExportRequest(Request):
+    """Run `Backend.export`. Parts: the preprocessing and the model file. Reply: `ExportReply`."""
+
+    do: Literal["export"] = "export"
+    target: Literal["ONNX", "STATE_DICT"]
+    """The name of a `Feature`."""
+
+
+AnyRequest = (
+    StatisticsRequest
+    | DevicesRequest
+    | StartRequest
+    | LoadRequest
+    | TrainRequest
+    | ContributeRequest
+    | EvaluateRequest
+    | FinishRequest
+    | TryRequest
+    | PredictRequest
+    | ReportRequest
+    | ScoresRequest
+    | FinetuneRequest
+    | ExportRequest
+)
 
 
 class ProgressReply(StrictModel):
@@ -162,8 +305,8 @@ class TrainReply(StrictModel):
     added = ("notes", "warnings", "device")
 
 
-class HistogramsReply(StrictModel):
-    """Reply to `histograms`. The body is the contribution's words."""
+class ContributeReply(StrictModel):
+    """Reply to `contribute`. The body is the contribution's words."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=4 * WORDS_MAX, multiple_of=4)]]
@@ -209,7 +352,7 @@ class FinetuneReply(StrictModel):
 
 
 class ExportReply(StrictModel):
-    """Reply to `export` or `state-dict`. The body is an ONNX or safetensors file."""
+    """Reply to `export`. The body is an ONNX or safetensors file."""
 
     kind: Literal["done"]
     parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
@@ -223,12 +366,25 @@ FinalReply = TypeVar(
     StartReply,
     LoadReply,
     TrainReply,
-    HistogramsReply,
+    ContributeReply,
     EvaluateReply,
     ScoresReply,
     JsonReply,
     FinetuneReply,
 )
+
+
+def parse_request(header: Mapping[str, Any]) -> AnyRequest:
+    """Parse a request's header. Raises `FrameError`."""
+    try:
+        return _request_reader().validate_python(header)
+    except ValidationError as error:
+        raise FrameError(f"invalid request: {describe_errors(error)}") from error
+
+
+@cache
+def _request_reader() -> TypeAdapter[AnyRequest]:
+    return TypeAdapter(Annotated[AnyRequest, Field(discriminator="do")])
 
 
 def read_reply(

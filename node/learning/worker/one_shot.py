@@ -3,7 +3,6 @@
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -28,7 +27,17 @@ from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import StartVersion
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import ExportReply, FinetuneReply, JsonReply, safe_line
+from node.learning.worker.messages import (
+    ExportReply,
+    ExportRequest,
+    FinetuneReply,
+    FinetuneRequest,
+    JsonReply,
+    PredictRequest,
+    ReportRequest,
+    TryRequest,
+    safe_line,
+)
 from node.ml.ports import LearnerError, RowScores
 
 _PREDICTIONS: Final[TypeAdapter[list[Any]]] = TypeAdapter(
@@ -62,7 +71,9 @@ def try_program(
         if line.isdecimal() and int(line) <= rounds:
             progress(int(line))
 
-    request = {"do": "try", "rounds": rounds, "total_rounds": rounds, "max_update": max_update, "read_as": read_as}
+    request = TryRequest(
+        rounds=rounds, first_round=1, total_rounds=rounds, max_update=max_update, read_as=tuple(read_as)
+    )
     reply = learner.call(_JOB, request, [recipe], JsonReply, report, data)
     _, (body,) = _run(learner, reply)
     return _validate(TRIAL, body)
@@ -79,7 +90,7 @@ def predict(
 ) -> list[Any]:
     """Run `predict.predict` in a worker."""
     preprocessing, _ = open_model(file)
-    request = {"do": "predict", "accepted": list(accepted), "read_as": list(read_as)}
+    request = PredictRequest(accepted=tuple(accepted), read_as=tuple(read_as))
     reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     for line in reply.notes:
         note(line)
@@ -103,9 +114,8 @@ def report_on(
 ) -> ModelReport:
     """Run `scoring.report_on` in a worker. `local` has the tensors that a script keeps at this member."""
     preprocessing, _ = open_model(file)
-    request = {"do": "report", "split": split and asdict(split), "accepted": list(accepted), "read_as": list(read_as)}
-    if split is not None:
-        request["partition"] = split.partition
+    partition = None if split is None else split.partition
+    request = ReportRequest(split=split, accepted=tuple(accepted), read_as=tuple(read_as), partition=partition)
     _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data, local=local))
     return _validate(MODEL_REPORT, body)
 
@@ -126,8 +136,7 @@ def finetune(
 ) -> tuple[ModelComparison, bytes]:
     """Run `finetuning.finetune` in a worker."""
     preprocessing, _ = open_model(file)
-    request = {"do": "finetune", "split": asdict(split), "search": asdict(search), "partition": split.partition}
-    request["read_as"] = list(read_as)
+    request = FinetuneRequest(split=split, search=search, partition=split.partition, read_as=tuple(read_as))
     reply = learner.call(_JOB, request, [preprocessing, file], FinetuneReply, progress, data)
     _, (body, parameters) = _run(learner, reply)
     # The metadata is written here, so that a program cannot change what the file claims.
@@ -135,21 +144,21 @@ def finetune(
 
 
 def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
-    """Run `onnxfile.write_onnx` in a worker."""
-    preprocessing, _ = open_model(file)
-    _, (body,) = _run(learner, learner.call(_JOB, {"do": "export"}, [preprocessing, file], ExportReply, data=data))
+    """Export a model to ONNX in a worker."""
+    request, parts = ExportRequest(target="ONNX"), [open_model(file)[0], file]
+    _, (body,) = _run(learner, learner.call(_JOB, request, parts, ExportReply, data=data))
     return body
 
 
 def export_state_dict(
     learner: ProcessLearner, file: bytes, local: bytes | None = None, data: Path | None = None
 ) -> bytes:
-    """Run `state_dict.write_state_dict` in a worker.
+    """Export a model's state dict in a worker.
 
     A training script needs `local`, the tensors that it keeps at this member. It returns b"" if it needs `data`.
     """
-    parts = [open_model(file)[0], file]
-    _, (body,) = _run(learner, learner.call(_JOB, {"do": "state-dict"}, parts, ExportReply, data=data, local=local))
+    request, parts = ExportRequest(target="STATE_DICT"), [open_model(file)[0], file]
+    _, (body,) = _run(learner, learner.call(_JOB, request, parts, ExportReply, data=data, local=local))
     return body
 
 

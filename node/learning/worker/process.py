@@ -2,378 +2,320 @@
 
 A `LearnerError` becomes an error reply. Any other exception ends the process with a traceback on stderr; the daemon
 reports it and starts a new worker on the next request.
+
+What depends on the kind of model is in its `Backend`. This module must not import torch, which trees don't need.
 """
 
-import contextlib
 import json
-import math
 import os
+import secrets
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
-import torch
-
+from node.base.collector import permanent_imports
+from node.learning.backends import backend_for, backend_named
+from node.learning.backends.interface import Backend, Contribution, Source, Step
 from node.learning.data.code_scan import ErrorWithCodes, naming_all_codes
-from node.learning.data.examples import read_rows
-from node.learning.data.features import Features, training_data
-from node.learning.data.holdout import split_holdout
-from node.learning.data.persons import person_indices, with_unlabelled
-from node.learning.data.rows import PARTITION_VARIABLE, Floats, Indices, Rows
-from node.learning.data.streaming import StreamedRows, read_or_stream
-from node.learning.data.summary import summarize
+from node.learning.data.rows import PARTITION_VARIABLE, Rows
+from node.learning.data.streaming import StreamedRows
 from node.learning.evaluation import outputs
 from node.learning.evaluation.dry_run import TRIAL, try_job
 from node.learning.evaluation.finetuning import finetune
 from node.learning.evaluation.predict import predict
-from node.learning.evaluation.reports import MODEL_COMPARISON, MODEL_REPORT, JobSplit, Search
+from node.learning.evaluation.reports import MODEL_COMPARISON, MODEL_REPORT
 from node.learning.evaluation.row_scores import row_scores
 from node.learning.evaluation.scoring import report_on
-from node.learning.evaluation.validation import evaluate_rows
-from node.learning.export.state_dict import write_state_dict
-from node.learning.program.devices import describe_device, preferred_device, usable_gpus, why_gpu_unused
 from node.learning.program.errors import ProgramError
-from node.learning.program.seeding import needs_secret_seeds, round_secret
+from node.learning.spec.families import TABULAR, Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.training.model import check_private_program, train
-from node.learning.training.parallel import Rank, join
-from node.learning.training.start_model import build_start_file
-from node.learning.trees.table import open_table
-from node.learning.worker import scripts
-from node.learning.worker.launch import MEMORY_ADVICE, WORKERS_VARIABLE
-from node.learning.worker.messages import JSON_BYTES_MAX, RANKS_LINE, EvaluationMessage
-from node.learning.worker.ranks import Ranks, use_own_gpu
-from node.learning.worker.trees import TreeRows
+from node.learning.spec.variables import ROUNDS_VARIABLE
+from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE, WORKERS_VARIABLE
+from node.learning.worker.messages import (
+    JSON_BYTES_MAX,
+    RANKS_LINE,
+    AnyRequest,
+    ContributeRequest,
+    DevicesRequest,
+    EvaluateRequest,
+    EvaluationMessage,
+    ExportRequest,
+    FinetuneRequest,
+    FinishRequest,
+    LoadRequest,
+    PredictRequest,
+    ReportRequest,
+    Request,
+    ScoresRequest,
+    StartRequest,
+    StatisticsRequest,
+    TrainRequest,
+    TryRequest,
+    parse_request,
+)
 from node.ml.ports import DeviceError, LearnerError
-from node.programs.framing import FrameError
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
 
-REQUESTS_WAITING_MAX: Final = 1
+if TYPE_CHECKING:
+    from node.learning.training.parallel import Rank
+    from node.learning.worker.ranks import Ranks
 
-_FileVersion = tuple[str, int, int, tuple[str, ...]]
-"""A file's path, size and modification time, and the hints with which it is read."""
+REQUESTS_WAITING_MAX: Final = 1
+SECRET_BYTES: Final = 32
+
+_Reply = tuple[dict[str, Any], Sequence[bytes]]
+_Version = tuple[Source, int, int]
+"""A source, with its file's size and modification time."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Dataset:
-    """Preprocessed training data, with the cache key that it was built for."""
+class _Loaded:
+    """The result of `Backend.load`, with the cache key that it was built for."""
 
-    key: tuple[bytes, _FileVersion]
+    key: tuple[bytes, _Version]
     preprocessing: Preprocessing
-    features: Features
-    labels: Floats | None
-    weights: Floats | None
-    held_out: Rows | None
-    """The evaluation rows, or None if the recipe holds out none."""
-    persons: Indices | None
+    data: Any
 
 
 class Worker:
     """Handles requests, and caches the training data between rounds."""
 
-    def __init__(self, reply: Answer, workers: int = 1, rank: Rank | None = None) -> None:
-        """Rank 0 starts the others if there are several `workers`, and they get their `rank`."""
+    def __init__(self, reply: Answer, ranks: "Ranks | None" = None, rank: "Rank | None" = None) -> None:
+        """With several workers, rank 0 gets the other `ranks`, and each of those gets its `rank`."""
         self._reply = reply
-        self._ranks = Ranks(workers)
+        self._ranks = ranks
         self._rank = rank
-        self._dataset: _Dataset | None = None
-        self._loaded: tuple[tuple[Recipe, _FileVersion], Rows] | None = None
+        self._rows: tuple[tuple[Recipe, _Version], Rows | StreamedRows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
-        self._validated: tuple[tuple[Recipe, _FileVersion, bytes], Rows | StreamedRows] | None = None
-        """The same for a tree job."""
-        self._trees: tuple[tuple[bytes, _FileVersion], TreeRows] | None = None
+        self._loaded: _Loaded | None = None
 
-    def serve(self, header: dict[str, Any], parts: list[bytes]) -> None:
+    def serve(self, header: Mapping[str, Any], parts: list[bytes]) -> None:
         """Handle one request."""
-        if "partition" in header:
-            os.environ[PARTITION_VARIABLE] = header["partition"]
-        scripts.apply_context(header, parts)
+        request, backend = parse_request(header), backend_for(JobSpec.within(parts[0]))
+        if request.partition is not None:
+            os.environ[PARTITION_VARIABLE] = request.partition
+        if request.total_rounds is not None:
+            os.environ[ROUNDS_VARIABLE] = str(request.total_rounds)
+        backend.resume(request.first_round, parts.pop(1) if request.has_local else None)
         try:
-            match header["do"]:
-                case "statistics" if _is_trees(parts[0]):
-                    with _naming_codes(header, recipe := JobSpec.parse(parts[0]).recipe):
-                        validated = self._validate(header, recipe)
-                    summary, body = _summarize(header, parts[0], validated)
-                    self._reply({**summary, "device": "cpu"}, body)
-                case "statistics":
-                    preferred_device()  # fail before the data is loaded
-                    recipe = JobSpec.parse(parts[0]).recipe
-                    with _naming_codes(header, recipe):
-                        loaded = self._load(header, recipe)
-                    check_private_program(recipe, loaded)
-                    summary, body = _summarize(header, parts[0], loaded)
-                    notes = [*summary["notes"], *self._ranks.describe(recipe)]
-                    self._reply(
-                        {**summary, "notes": notes, "device": describe_device(has_own_loop=recipe.has_own_loop)}, body
-                    )
-                case "devices":
-                    devices = {"device": describe_device(), "unused_because": why_gpu_unused(), "gpus": usable_gpus()}
-                    self._reply({"kind": "done", **devices}, [])
-                case "start":
-                    self._reply({"kind": "done"}, [build_start_file(JobSpec.parse(parts[0]).recipe, header["version"])])
-                case "load" if _is_trees(parts[0]):
-                    self._tree_rows(header, parts[0])
-                    self._reply({"kind": "done"}, [])
-                case "histograms":
-                    rows = self._tree_rows(header, parts[0])
-                    words = rows.histograms(parts[1])
-                    metrics = rows.metrics_so_far(parts[1]) if header["evaluates"] else None
-                    self._reply({"kind": "done", "metrics": metrics}, [words])
-                case "evaluate" if _is_trees(parts[0]):
-                    self._reply({"kind": "done", "metrics": self._tree_rows(header, parts[0]).metrics_of(parts[1])}, [])
-                case "load":
-                    self._load_on_all_ranks(header, parts[0])
-                    self._reply({"kind": "done"}, [])
-                case "train":
-                    self._train(header, parts[0], parts[1])
-                case "evaluate":
-                    dataset = self._dataset_for(header, parts[0])
-                    self._reply({"kind": "done", "metrics": _evaluate(dataset, parts[1])}, [])
-                case "finish":
-                    job = self._dataset_for(header, parts[0]).preprocessing
-                    scripts.finish(job.recipe, (job, parts[1]))
-                    self._reply({"kind": "done"}, [])
-                case "try":
-                    self._dry_run(header, parts[0])
-                case "predict":
-                    self._predict(header, parts[1])
-                case "report":
-                    self._report(header, parts[1])
-                case "scores":
-                    self._scores(header, parts[1])
-                case "finetune":
-                    self._finetune(header, parts[1])
-                case "export":
-                    self._export(header, parts[1])
-                case "state-dict" if header.get("has_local"):
-                    sample = Path(header["data"]) if "data" in header else None
-                    self._reply({"kind": "done"}, [scripts.write_script_state_dict(parts[1], sample)])
-                case "state-dict":
-                    self._reply({"kind": "done"}, [write_state_dict(parts[1])])
-                case other:
-                    raise FrameError(f"unknown request {other}")
+            if isinstance(request, TrainRequest) and self._rank is not None:
+                # Rank 0 reads a reply only if this rank fails.
+                self._train_as(backend, request, self._load(backend, request, parts[0]), parts[1], self._rank)
+                return
+            fields, body = self._handle(backend, request, parts)
+            self._reply({"kind": "done", **fields}, body)
         except ErrorWithCodes as error:
             self._reply({"kind": "error", "reason": error.reason, "codes": error.codes}, [])
         except LearnerError as error:
             # The daemon answers an attempt to open a data folder as a file by retrying with a ZIP file.
             cause = error.__cause__
-            is_retried = isinstance(cause, IsADirectoryError) and cause.filename == header.get("data")
+            is_retried = isinstance(cause, IsADirectoryError) and cause.filename == request.data
             if isinstance(error, ProgramError) and cause is not None and not is_retried:
                 traceback.print_exception(cause)
             self._reply({"kind": "error", "reason": str(error), "is_device_error": isinstance(error, DeviceError)}, [])
 
-    def _load_on_all_ranks(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
-        with self._ranks.loading(header, preprocessing_json):
-            return self._dataset_for(header, preprocessing_json)
+    def _handle(self, backend: Backend[Any], request: AnyRequest, parts: Sequence[bytes]) -> _Reply:
+        match request:
+            case StatisticsRequest():
+                return self._summarize(backend, request, parts[0])
+            case LoadRequest():
+                self._load_on_all_ranks(backend, request, parts[0])
+                return {}, []
+            case TrainRequest():
+                return self._train(backend, request, parts[0], parts[1])
+            case ContributeRequest():
+                data = self._load(backend, request, parts[0]).data
+                result = backend.contribute(data, parts[1], Step(evaluates=request.evaluates))
+                return {"metrics": result.evaluation and asdict(result.evaluation)}, [result.values]
+            case EvaluateRequest():
+                return {"metrics": _evaluate(backend, self._load(backend, request, parts[0]), parts[1])}, []
+            case FinishRequest():
+                preprocessing = self._load(backend, request, parts[0]).preprocessing
+                backend.finish(preprocessing.recipe, (preprocessing, parts[1]))
+                return {}, []
+            case DevicesRequest():
+                return _list_devices()
+            case StartRequest():
+                return _build_start(request, parts[0])
+            case TryRequest():
+                return self._dry_run(backend, request, parts[0])
+            case PredictRequest():
+                return _predict(request, parts[1])
+            case ReportRequest():
+                path, read_as = _source(request).path, request.read_as or ()
+                report = report_on(parts[1], path, request.split, accepted=request.accepted, read_as=read_as)
+                return {}, [MODEL_REPORT.dump_json(report)]
+            case ScoresRequest():
+                scores = row_scores(parts[1], _source(request).path, request.split, read_as=request.read_as or ())
+                return {"notes": scores.notes}, [scores.labels, scores.predictions]
+            case FinetuneRequest():
+                return self._finetune(request, parts[1])
+            case ExportRequest():
+                sample = None if request.data is None else Path(request.data)
+                return {}, [backend.export(Feature[request.target], parts[1], sample)]
+            case _:
+                assert_never(request)
 
-    def _train(self, header: dict[str, Any], preprocessing_json: bytes, base: bytes) -> None:
-        dataset = self._load_on_all_ranks(header, preprocessing_json)
-        if self._rank is not None:
-            self._train_as(header, dataset, base, lambda _warning: None, self._rank)
-            return
+    def _progress(self, line: object) -> None:
+        self._reply({"kind": "progress", "line": str(line)}, [])
+
+    def _summarize(self, backend: Backend[Any], request: StatisticsRequest, recipe_json: bytes) -> _Reply:
+        recipe, source = JobSpec.parse(recipe_json).recipe, _source(request)
+
+        def read() -> Rows | StreamedRows:
+            # Only an approval's errors may quote rare values: they go to the owner, not to the log.
+            with naming_all_codes(recipe, source.path, source.read_as) if request.finds_codes else nullcontext():
+                return self._read(backend, recipe, source)
+
+        summary, body = backend.summarize(recipe_json, source, read, finds_codes=request.finds_codes)
+        notes = [*summary["notes"], *(() if self._ranks is None else self._ranks.describe(recipe))]
+        return {**summary, "notes": notes, "device": backend.describe_device(recipe)}, body
+
+    def _train(self, backend: Backend[Any], request: TrainRequest, preprocessing_json: bytes, base: bytes) -> _Reply:
+        loaded = self._load_on_all_ranks(backend, request, preprocessing_json)
+        metrics = _evaluate(backend, loaded, base)
         # All ranks must draw the same batches, so they share this one's secret.
-        recipe = dataset.preprocessing.recipe
-        header = {**header, "secret": round_secret(recipe)}
-        warnings: list[str] = []
-        train_as = partial(self._train_as, header, dataset, base, warnings.append)
-        metrics = _evaluate(dataset, base)
-        parameters, loss = self._ranks.train(header, [preprocessing_json, base], train_as)
-        reply = {
-            "kind": "done",
-            "loss": None if math.isnan(loss) else loss,
-            "metrics": metrics,
-            "notes": self._ranks.take_notes(),
-        }
-        self._reply(
-            reply | {"warnings": warnings, "device": describe_device(has_own_loop=recipe.has_own_loop)},
-            [parameters, *scripts.trained_local(recipe)],
+        request = request.model_copy(update={"secret": secrets.token_hex(SECRET_BYTES)})
+        train_as = partial(self._train_as, backend, request, loaded, base)
+        result = (
+            train_as(None) if self._ranks is None else self._ranks.train(request, [preprocessing_json, base], train_as)
         )
+        fields = {
+            "loss": result.loss,
+            "metrics": metrics,
+            "notes": [] if self._ranks is None else self._ranks.take_notes(),
+            "warnings": list(result.warnings),
+            "device": backend.describe_device(loaded.preprocessing.recipe),
+        }
+        return fields, [result.values, result.local] if result.local else [result.values]
 
     def _train_as(
-        self, header: dict[str, Any], dataset: _Dataset, base: bytes, warn: Callable[[str], None], rank: Rank | None
-    ) -> tuple[bytes, float]:
+        self, backend: Backend[Any], request: TrainRequest, loaded: _Loaded, base: bytes, rank: "Rank | None"
+    ) -> Contribution:
         if rank is not None:
-            self._reply({"kind": "progress", "line": RANKS_LINE}, [])
-            join(rank)
-        return train(
-            dataset.preprocessing,
-            base,
-            dataset.features,
-            dataset.labels,
-            dataset.weights,
-            training_round=header["training_round"],
-            stream=header["org"],
-            progress=lambda line: self._reply({"kind": "progress", "line": line}, []),
-            persons=dataset.persons,
-            rank=rank,
-            secret=header["secret"],
-            is_alone=header.get("partition") == "0/1",
-            on_failed_rows=lambda failed: warn(str(failed)),
-        )
+            self._progress(RANKS_LINE)
+        is_alone = request.partition == "0/1"
+        step = Step(request.training_round, request.org, self._progress, request.secret, is_alone, rank)
+        return backend.contribute(loaded.data, base, step)
 
-    def _dry_run(self, header: dict[str, Any], recipe: bytes) -> None:
-        def progress(training_round: int) -> None:
-            self._reply({"kind": "progress", "line": str(training_round)}, [])
+    def _dry_run(self, backend: Backend[Any], request: TryRequest, recipe: bytes) -> _Reply:
+        source = _source(request)
+        trial = try_job(recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as)
+        backend.finish(JobSpec.parse(recipe).recipe, None)
+        return {}, [TRIAL.dump_json(trial)]
 
-        trial = try_job(
-            recipe, Path(header["data"]), header["rounds"], progress, header["max_update"], _read_as(header)
-        )
-        if (parsed := JobSpec.parse(recipe).recipe).is_script:
-            scripts.finish(parsed)
-        self._reply({"kind": "done"}, [TRIAL.dump_json(trial)])
+    def _finetune(self, request: FinetuneRequest, model: bytes) -> _Reply:
+        source = _source(request)
+        comparison, file = finetune(model, source.path, request.split, request.search, self._progress, source.read_as)
+        return {}, [MODEL_COMPARISON.dump_json(comparison), open_model(file)[1]]
 
-    def _predict(self, header: dict[str, Any], model: bytes) -> None:
-        notes: list[str] = []
-        predictions = predict(
-            model, Path(header["data"]), notes.append, accepted=header["accepted"], read_as=header["read_as"]
-        )
-        body = outputs.encode(predictions)
-        if len(body) > JSON_BYTES_MAX:
-            raise LearnerError(
-                f"The predictions take {len(body) >> 20} MiB, but at most {JSON_BYTES_MAX >> 20} MiB are allowed. "
-                "Predict fewer examples at a time, or return a smaller type from predict, such as uint8 for masks."
-            )
-        self._reply({"kind": "done", "notes": notes}, [body])
+    def _load_on_all_ranks(self, backend: Backend[Any], request: Request, preprocessing_json: bytes) -> _Loaded:
+        with nullcontext() if self._ranks is None else self._ranks.loading(request, preprocessing_json):
+            return self._load(backend, request, preprocessing_json)
 
-    def _report(self, header: dict[str, Any], model: bytes) -> None:
-        split = header["split"] and JobSplit(**header["split"])
-        report = report_on(model, Path(header["data"]), split, accepted=header["accepted"], read_as=header["read_as"])
-        self._reply({"kind": "done"}, [MODEL_REPORT.dump_json(report)])
-
-    def _scores(self, header: dict[str, Any], model: bytes) -> None:
-        split = header["split"] and JobSplit(**header["split"])
-        scores = row_scores(model, Path(header["data"]), split, read_as=header["read_as"])
-        self._reply({"kind": "done", "notes": scores.notes}, [scores.labels, scores.predictions])
-
-    def _finetune(self, header: dict[str, Any], model: bytes) -> None:
-        comparison, file = finetune(
-            model,
-            Path(header["data"]),
-            JobSplit(**header["split"]),
-            Search(**header["search"]),
-            lambda line: self._reply({"kind": "progress", "line": line}, []),
-            header["read_as"],
-        )
-        self._reply({"kind": "done"}, [MODEL_COMPARISON.dump_json(comparison), open_model(file)[1]])
-
-    def _export(self, header: dict[str, Any], model: bytes) -> None:
-        # Imported here, because onnx is an optional dependency.
-        from node.learning.export.onnxfile import write_onnx
-
-        self._reply({"kind": "done"}, [write_onnx(model, Path(header["data"]) if "data" in header else None)])
-
-    def _dataset_for(self, header: dict[str, Any], preprocessing_json: bytes) -> _Dataset:
-        """Return the preprocessed data, reloading it only if the file or the preprocessing changed."""
-        key, data = (preprocessing_json, _version_of(header)), Path(header["data"])
-        if self._dataset is None or self._dataset.key != key:
+    def _load(self, backend: Backend[Any], request: Request, preprocessing_json: bytes) -> _Loaded:
+        """Return the prepared data, reloading it only if the file or the preprocessing changed."""
+        source = _source(request)
+        key = (preprocessing_json, _version_of(source))
+        if self._loaded is None or self._loaded.key != key:
+            self._loaded = None  # free the old data first
             preprocessing = read_preprocessing(preprocessing_json)
-            rows, held_out = split_holdout(
-                preprocessing.recipe, self._load(header, preprocessing.recipe), data, _split_key(header)
-            )
-            self._loaded, rows = None, with_unlabelled(preprocessing.recipe, rows)
-            self._dataset = _Dataset(
-                key, preprocessing, *training_data(preprocessing, rows), held_out, person_indices(rows)
-            )
-        return self._dataset
 
-    def _tree_rows(self, header: dict[str, Any], preprocessing_json: bytes) -> TreeRows:
-        """Like `_dataset_for`, for a tree job."""
-        key, data = (preprocessing_json, _version_of(header)), Path(header["data"])
-        if self._trees is None or self._trees[0] != key:
-            self._trees = None  # free the old rows first
-            preprocessing = read_preprocessing(preprocessing_json)
-            recipe = preprocessing.recipe
-            table = open_table(recipe, data, _split_key(header), self._validate(header, recipe))
-            self._validated = None
-            self._trees = (key, TreeRows(preprocessing, table))
-        return self._trees[1]
+            def take_rows() -> Rows | StreamedRows:
+                rows, self._rows = self._read(backend, preprocessing.recipe, source), None
+                return rows
 
-    def _validate(self, header: dict[str, Any], recipe: Recipe) -> Rows | StreamedRows:
-        """Like `_load`, for a tree job."""
-        key, data = (recipe, _version_of(header), _split_key(header)), Path(header["data"])
-        if self._validated is None or self._validated[0] != key:
-            self._validated = None
-            self._validated = (key, read_or_stream(recipe, data, _split_key(header), _read_as(header)))
-        return self._validated[1]
+            self._loaded = _Loaded(key, preprocessing, backend.load(preprocessing, source, take_rows))
+        return self._loaded
 
-    def _load(self, header: dict[str, Any], recipe: Recipe) -> Rows:
+    def _read(self, backend: Backend[Any], recipe: Recipe, source: Source) -> Rows | StreamedRows:
         """Read the rows unless they are cached: a program's `load_data` may take minutes."""
-        key, data = (recipe, _version_of(header)), Path(header["data"])
-        if self._loaded is None or self._loaded[0] != key:
-            self._loaded = None  # free the old rows first
-            self._loaded = (key, read_rows(recipe, data, labelled=True, read_as=_read_as(header)))
-        if (examples := self._loaded[1].examples) is not None and examples.is_stream:
+        key = (recipe, _version_of(source))
+        if self._rows is None or self._rows[0] != key:
+            self._rows = None  # free the old rows first
+            self._rows = (key, backend.read(recipe, source))
+        rows = self._rows[1]
+        if self._ranks is not None and isinstance(rows, Rows) and rows.examples is not None and rows.examples.is_stream:
             self._ranks.train_alone(recipe)
-        return self._loaded[1]
+        return rows
 
 
-def _naming_codes(header: dict[str, Any], recipe: Recipe) -> contextlib.AbstractContextManager[None]:
-    """Only an approval's errors may quote rare values: they go to the owner, not to the log."""
-    if "finds_codes" not in header:
-        return contextlib.nullcontext()
-    return naming_all_codes(recipe, Path(header["data"]), _read_as(header))
+def _source(request: Request) -> Source:
+    assert request.data is not None, "this request has data"
+    return Source(Path(request.data), bytes.fromhex(request.split_key), request.read_as or ())
 
 
-def _summarize(header: dict[str, Any], recipe: bytes, rows: Rows | StreamedRows) -> tuple[dict[str, Any], list[bytes]]:
-    return summarize(recipe, Path(header["data"]), _split_key(header), rows, finds_codes="finds_codes" in header)
-
-
-def _version_of(header: dict[str, Any]) -> _FileVersion:
-    data = Path(header["data"])
+def _version_of(source: Source) -> _Version:
     try:
-        stat = data.stat()
+        stat = source.path.stat()
     except OSError as error:
-        raise LearnerError(f"Cannot read {data}: {error.strerror}.") from error
-    return str(data), stat.st_size, stat.st_mtime_ns, _read_as(header)
+        raise LearnerError(f"Cannot read {source.path}: {error.strerror}.") from error
+    return source, stat.st_size, stat.st_mtime_ns
 
 
-def _read_as(header: dict[str, Any]) -> tuple[str, ...]:
-    return tuple(header.get("read_as", ()))
-
-
-def _is_trees(preprocessing_json: bytes) -> bool:
-    return JobSpec.within(preprocessing_json).is_trees
-
-
-def _split_key(header: dict[str, Any]) -> bytes:
-    return bytes.fromhex(header.get("split_key", ""))
-
-
-def _evaluate(dataset: _Dataset, parameters: bytes) -> dict[str, Any] | None:
+def _evaluate(backend: Backend[Any], loaded: _Loaded, parameters: bytes) -> dict[str, Any] | None:
     """Return the metrics on the held-out rows as a dict, or None if there are no such rows."""
-    if dataset.held_out is None or not dataset.held_out.count:
-        return None
-    recipe = dataset.preprocessing.recipe
-    if recipe.privacy is None:
-        secret_seeds = needs_secret_seeds(recipe)
-        return asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out, secret_seeds=secret_seeds))
-    # Other members would see the round fail, which would reveal something about the held-out rows. They can also choose
-    # a model that overflows on one row, and the daemon rejects a reply with infinite metrics.
-    with suppress(Exception):
-        metrics = asdict(evaluate_rows(dataset.preprocessing, parameters, dataset.held_out))
-        EvaluationMessage.model_validate_json(json.dumps(metrics))
-        return metrics
+    # In a private job, other members would see the round fail, which would reveal something about the held-out rows.
+    # They can also choose a model that overflows on one row, and the daemon rejects a reply with infinite metrics.
+    is_private = loaded.preprocessing.recipe.privacy is not None
+    with suppress(Exception) if is_private else nullcontext():
+        if (evaluation := backend.evaluate(loaded.data, parameters)) is not None:
+            if is_private:
+                EvaluationMessage.model_validate_json(json.dumps(asdict(evaluation)))
+            return asdict(evaluation)
     return None
+
+
+def _predict(request: PredictRequest, model: bytes) -> _Reply:
+    source, notes = _source(request), list[str]()
+    body = outputs.encode(predict(model, source.path, notes.append, accepted=request.accepted, read_as=source.read_as))
+    if len(body) > JSON_BYTES_MAX:
+        raise LearnerError(
+            f"The predictions take {len(body) >> 20} MiB, but at most {JSON_BYTES_MAX >> 20} MiB are allowed. "
+            "Predict fewer examples at a time, or return a smaller type from predict, such as uint8 for masks."
+        )
+    return {"notes": notes}, [body]
+
+
+def _list_devices() -> _Reply:
+    from node.learning.program.devices import describe_device, usable_gpus, why_gpu_unused
+
+    return {"device": describe_device(), "unused_because": why_gpu_unused(), "gpus": usable_gpus()}, []
+
+
+def _build_start(request: StartRequest, recipe: bytes) -> _Reply:
+    from node.learning.training.start_model import build_start_file
+
+    return {}, [build_start_file(JobSpec.parse(recipe).recipe, request.version)]
 
 
 def main() -> None:
     """Serve until stdin closes."""
+    backend, ranks = _start_backend(), None
+    if backend.splits_batches and (workers := int(os.environ.get(WORKERS_VARIABLE, "1"))) > 1:
+        from node.learning.worker.ranks import Ranks
+
+        ranks = Ranks(workers)
     if len(sys.argv) > 1:
         limit_memory(int(sys.argv[1]) << 20)
     limit_disk()
-    _serve(lambda reply: Worker(reply, int(os.environ.get(WORKERS_VARIABLE, "1"))))
+    _serve(lambda reply: Worker(reply, ranks))
 
 
 def assist() -> None:
     """Serve rank 0 as another rank. The arguments are the fields of `Rank`."""
+    from node.learning.training.parallel import Rank
+    from node.learning.worker.ranks import use_own_gpu
+
+    _start_backend()
     rank = Rank(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
     use_own_gpu(rank)
 
@@ -388,8 +330,15 @@ def assist() -> None:
     _serve(lambda reply: Worker(partial(forward, reply), rank=rank))
 
 
+def _start_backend() -> Backend[Any]:
+    """Import the job's libraries before the memory limit applies, and before a program's modules can shadow theirs."""
+    with permanent_imports():
+        backend = backend_named(os.environ.get(BACKEND_VARIABLE, TABULAR.backend))
+    backend.limit_threads()
+    return backend
+
+
 def _serve(create: Callable[[Answer], Worker]) -> None:
-    torch.set_num_threads(1)
     requests, reply = connect(REQUESTS_WAITING_MAX)
     worker = create(reply)
     for header, parts in requests:

@@ -14,9 +14,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, BinaryIO, Final, TypeVar, cast
+from typing import BinaryIO, Final, TypeVar, cast
 
 import psutil
 import torch
@@ -25,7 +25,7 @@ from node.learning.program.devices import requested_device
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
-from node.learning.worker.messages import ranks_failure
+from node.learning.worker.messages import LoadRequest, Request, ranks_failure
 from node.ml.ports import LearnerError
 from node.programs.framing import FrameError, frame_head, read_request
 
@@ -77,12 +77,12 @@ class Ranks:
         return notes
 
     @contextmanager
-    def loading(self, header: Mapping[str, Any], preprocessing: bytes) -> Iterator[None]:
+    def loading(self, request: Request, preprocessing: bytes) -> Iterator[None]:
         """Have the other ranks load the data while this one does, starting them if they are needed."""
         is_wanted = self._size > 1 and self._failures < FAILURES_MAX
         if is_wanted and not self._processes and self._why_alone(read_preprocessing(preprocessing).recipe) is None:
             self._start()
-        self._send({**header, "do": "load"}, [preprocessing])
+        self._send(LoadRequest(**request.model_dump(exclude={"do"})), [preprocessing])
         try:
             yield
         except LearnerError:
@@ -92,11 +92,11 @@ class Ranks:
             self._stop()
             self._record_failure(reason)
 
-    def train(self, header: Mapping[str, Any], parts: Sequence[bytes], train: Callable[[Rank | None], T]) -> T:
+    def train(self, request: Request, parts: Sequence[bytes], train: Callable[[Rank | None], T]) -> T:
         """Call `train` as rank 0 while the others serve the same request, or with None to train alone."""
         if not self._processes:
             return train(None)
-        self._send(header, parts)
+        self._send(request, parts)
         with _watching(self._processes):
             try:
                 result = train(Rank(0, self._size, self._store))
@@ -133,12 +133,12 @@ class Ranks:
                 subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, close_fds=False)
             )
 
-    def _send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+    def _send(self, request: Request, parts: Sequence[bytes]) -> None:
         for process in self._processes:
             # If the rank has exited, the next read or all-reduce fails and reports it.
             with suppress(OSError), deadline(process.kill):
                 stream = cast("BinaryIO", process.stdin)
-                stream.writelines([frame_head(header, parts), *parts])
+                stream.writelines([frame_head(request.model_dump(), parts), *parts])
                 stream.flush()
 
     def _stop(self) -> str | None:

@@ -15,7 +15,7 @@ from node.base.limits import QUOTA_MB
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.launch import Launch
-from node.learning.worker.messages import FinalReply
+from node.learning.worker.messages import AnyRequest, FinalReply
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
@@ -25,7 +25,7 @@ from node.programs.output import printable
 HOST_MODULE: Final = "node.learning.worker.host"
 PIECE_BYTES: Final = 4 << 20
 _SHUT_DOWN: Final = "The job's training process was shut down."
-_LOADS_DATA: Final = (messages.LoadReply, messages.TrainReply, messages.HistogramsReply, messages.EvaluateReply)
+_LOADS_DATA: Final = (messages.LoadReply, messages.TrainReply, messages.ContributeReply, messages.EvaluateReply)
 
 
 class Link(Protocol):
@@ -76,7 +76,7 @@ class _Data:
 
 @dataclass(frozen=True, slots=True)
 class _Call:
-    request: Mapping[str, Any]
+    request: AnyRequest
     parts: Sequence[bytes]
     reply_type: type[Any]
     progress: Callable[[str], None]
@@ -117,7 +117,7 @@ class RemoteWorker:
 
     async def call(
         self,
-        request: Mapping[str, Any],
+        request: AnyRequest,
         parts: Sequence[bytes],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
@@ -183,7 +183,7 @@ class RemoteWorker:
         name = None if call.data is None else await self._send_data(link, call.data, call.reply_type)
         if call.abandoned.is_set():
             return "The request was cancelled."
-        header = {"do": "call", "request": call.request, "reply": call.reply_type.__name__, "data": name}
+        header = {"do": "call", "request": call.request.model_dump(), "reply": call.reply_type.__name__, "data": name}
         await link.send((header, call.parts))
         reply, body = await self._receive_reply(link, call)
         if isinstance(reply, messages.ErrorReply):

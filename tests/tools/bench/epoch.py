@@ -57,12 +57,12 @@ def median_seconds() -> dict[str, float]:
     from node.base.types import OrgId
     from node.learning.data.examples import read_rows
     from node.learning.data.features import statistics_of, training_data
-    from node.learning.evaluation.baseline import train_rounds
     from node.learning.program.loader import build
     from node.learning.spec.job import JobSpec
     from node.learning.spec.recipe import FILES_VARIABLE
     from node.learning.spec.statistics import combine
     from node.learning.training.initial_model import prepare_from
+    from node.learning.training.local import train_rounds
     from node.learning.training.start_model import with_start_file
 
     os.environ[FILES_VARIABLE] = os.curdir

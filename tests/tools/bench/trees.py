@@ -35,6 +35,7 @@ from rich.console import Console
 from node.app.jobs.draft import draft_from_rows
 from node.base.types import Digest, OrgId
 from node.learning.data.rows import Rows
+from node.learning.spec.families import TREES
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing
@@ -116,7 +117,7 @@ async def measure_tree_memory(root: Path) -> list[Metric]:
         boosting = Boosting(read_preprocessing(preprocessing), None)
         state = boosting.initial()
         while isinstance(state, bytes):
-            histograms = await learner.histograms(job, preprocessing, large, state, evaluates=True)
+            histograms = await learner.contribute(job, preprocessing, large, state, evaluates=True)
             state = boosting.advance(state, np.frombuffer(histograms.words, "<i4"))
         await learner.evaluate(job, preprocessing, large, encode_forest(state))
         gain = peak_bytes(worker) - idle
@@ -131,7 +132,7 @@ async def measure_job(root: Path, table: str, *, is_far: bool) -> list[Metric]:
     folder, _, label = table.partition(":")
     split = split_in(Path(folder), label) if label else scenario_split(root, table)
     largest = max(split.members.values(), key=lambda path: path.stat().st_size)
-    draft = draft_from_rows(largest, split.label, is_trees=True)
+    draft = draft_from_rows(largest, split.label, family=TREES)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
     (root / "job.json").write_text(json.dumps(job))

@@ -6,15 +6,14 @@ from typing import Final
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.algorithms.trees import Trees
-from node.learning.spec.families import FEDAVG
+from node.learning.spec.families import FEDAVG, TREES
 from node.learning.spec.job import JobSpec
-from node.learning.spec.trees import TREES
 from node.ledger.contracts.training import JobView
 from node.ml.ports import Learner, LearnerError
 
 Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 
-ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: FedAvg, TREES: Trees}
+ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: FedAvg, TREES.algorithm: Trees}
 """The algorithms of training jobs. The daemon adds `statistics`, which needs its studies."""
 
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final, cast
+from typing import cast
 
 from node.base.types import OrgId
 from node.core.averaging.fedavg import Buffers, Dither, Quantizer, apply_in_parts, flat, least_norm, limit_norm
@@ -36,10 +36,6 @@ def _declared_values(recipe: bytes) -> int:
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0
-
-
-_SCRIPT_HEADROOM_BITS: Final = 6
-"""A script's warm-up or warm restart makes its updates grow faster than the range would otherwise follow."""
 
 
 class FedAvg(Algorithm):
@@ -128,7 +124,7 @@ class FedAvg(Algorithm):
 
     @property
     def has_finish(self) -> bool:
-        return JobSpec.lenient(self.job.terms.recipe).is_script
+        return JobSpec.lenient(self.job.terms.recipe).family.is_resident
 
     async def finish(self, state: State, data: Path) -> None:
         await self.learner.finish(
@@ -151,7 +147,7 @@ class FedAvg(Algorithm):
                 site.log(f"egress policy: clipped the update's norm from {norm:.4g} to {site.norm_max:g}")
         if terms.secure:
             dither = Dither(site.secret, weight=self.weight(site.org), exponent=record.exponent, max_update=max_update)
-        is_clipped, is_script = site.norm_max is not None, JobSpec.lenient(self.job.terms.recipe).is_script
+        is_clipped, family = site.norm_max is not None, JobSpec.lenient(self.job.terms.recipe).family
         quantizer = Quantizer(
             self.layout(state),
             base,
@@ -161,7 +157,7 @@ class FedAvg(Algorithm):
             fine=buffers.fine,
             toward_zero=is_clipped,
             dither=dither,
-            headroom_bits=_SCRIPT_HEADROOM_BITS if is_script and terms.bits != 8 else 0,
+            headroom_bits=family.headroom_bits if terms.bits != 8 else 0,
         )
         if not max_update:
             return quantizer, ()

@@ -15,7 +15,6 @@ from typing import Protocol, TypeVar
 
 from node.base.types import OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
-from node.engine.training.boosting_log import BoostingProgress
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import Ending, JobView, TrainingRound
@@ -68,6 +67,11 @@ class Site(Protocol):
         ...
 
     @property
+    def models(self) -> Path:
+        """The store of all jobs' files. An algorithm may keep records for display in its `job_folder` there."""
+        ...
+
+    @property
     def norm_max(self) -> float | None:
         """The egress policy's limit on the L2 norm of a change to a model."""
         ...
@@ -90,10 +94,6 @@ class Site(Protocol):
 
     async def record_metrics(self, evaluation: Evaluation) -> None:
         """Store the metrics of the state that the round started from. The job's own metric is published, coarsely."""
-        ...
-
-    async def record_boosting(self, progress: BoostingProgress, evaluation: Evaluation | None) -> None:
-        """Record a tree job's progress, and this member's validation metrics after `progress.rounds`, for display."""
         ...
 
     def log(self, line: str) -> None:

@@ -16,7 +16,7 @@ import numpy as np
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Integers, Layout, Total
 from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State
-from node.engine.training.boosting_log import BoostingProgress
+from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.forest import Forest
@@ -110,12 +110,15 @@ class Trees(Algorithm):
         data = await self._load(state, site)
         async with site.heartbeat("computing its histograms"):
             histograms = await _retrying(
-                site, partial(self.learner.histograms, job, state.preprocessing, data, body, evaluates=evaluates)
+                site, partial(self.learner.contribute, job, state.preprocessing, data, body, evaluates=evaluates)
             )
         words = np.frombuffer(histograms.words, "<i4")
         if len(words) != (length := _length_after(state.preprocessing, body)):
             raise LearnerError(f"The training process returned {len(words)} values, but the round sums {length}.")
-        await site.record_boosting(progress, histograms.evaluation)
+        try:
+            await asyncio.to_thread(BoostingLog(site.models, job).write, progress, histograms.evaluation)
+        except OSError as error:
+            site.log(f"cannot record the progress of boosting round {progress.rounds}: {error}")
         return Integers(np.pad(words, (0, self.layout(state).length - length)))
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
@@ -164,7 +167,7 @@ class Trees(Algorithm):
 def _limits(encoded: bytes) -> tuple[int, int]:
     """The most sums of a recipe, and their largest length. Raises `LearnerError` unless it is one of trees."""
     recipe = JobSpec.parse(encoded).recipe
-    if not recipe.is_trees:
+    if not isinstance(recipe.model, Settings):
         raise LearnerError("Invalid recipe: its algorithm is trees, but its model is not.")
     return sums_max(recipe), length_bound(recipe)
 

@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from node.base.codec import encode
-from node.engine.training.engine import LINGER_DEADLINES
+from node.engine.training.cleanup import LINGER_DEADLINES
 from node.ledger.contracts.training import JobView, Phase, Stop
 from tests.tools.training import TrainingWorld
 

@@ -356,7 +356,7 @@ async def test_an_invalid_start_forest_fails_the_job_before_any_histogram(tmp_pa
         await failure(world)
 
         assert world.job.training_round == 0
-        assert not any("histograms" in member.learner.requests for member in world.members.values())
+        assert not any("contribute" in member.learner.requests for member in world.members.values())
 
 
 @pytest.mark.parametrize(

@@ -8,11 +8,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from node.learning.backends import export_model
 from node.learning.data.rows import UNKNOWN
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
-from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.ml.ports import LearnerError
 
@@ -88,7 +89,7 @@ def test_other_boolean_spellings_are_not_suggested_as_classes(tmp_path):
 def test_onnx_reads_both_forms(tmp_path, categories):
     path = write(tmp_path, FORMS["bool"], TRUTHS)
     file = train_baseline(job(categorical("x", *categories)), [path], 1)
-    session = onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, file), providers=["CPUExecutionProvider"])
 
     for texts in (FORMS["words"], FORMS["digits"], list(map(str, TRUTHS))):
         answers = session.run(None, {"x": np.array(texts, object).reshape(-1, 1)})[0][:, 0]

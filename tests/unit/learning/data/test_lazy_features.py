@@ -9,10 +9,10 @@ from node.base.types import OrgId
 from node.learning.data import features as features_module
 from node.learning.data.features import BLOCK_ROWS, LazyFeatures, statistics_of, training_data
 from node.learning.data.rows import Rows
-from node.learning.evaluation.baseline import train_rounds
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
+from node.learning.training.local import train_rounds
 
 ROWS = BLOCK_ROWS + 500
 RECIPE = {

@@ -7,11 +7,12 @@ import numpy as np
 import onnxruntime
 import pytest
 
+from node.learning.backends import export_model
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.data.features import features_of, statistics_of
 from node.learning.data.summary import summarize
 from node.learning.evaluation.predict import predict
-from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_model
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX, ADDED_PER_MEMBER_MAX, union
@@ -160,7 +161,9 @@ def test_predict_and_onnx_agree_on_added_unseen_and_hostile_categories(table):
     notes = []
 
     predicted = predict(model, table(dict.fromkeys(towns, 1)), notes.append)
-    (exported,) = onnxruntime.InferenceSession(write_onnx(model)).run(None, {"town": np.array(towns)[:, None]})
+    (exported,) = onnxruntime.InferenceSession(export_model(Feature.ONNX, model)).run(
+        None, {"town": np.array(towns)[:, None]}
+    )
 
     assert exported[:, 0] == pytest.approx(predicted, abs=1e-6)
     assert len(set(predicted)) == len(towns) - 1

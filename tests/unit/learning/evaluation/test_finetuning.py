@@ -22,7 +22,6 @@ from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.finetuning import finetune
 from node.learning.evaluation.predict import judge
 from node.learning.evaluation.reports import ROC_POINTS_MAX, JobSplit, Search
-from node.learning.evaluation.rescaling import rescaled
 from node.learning.evaluation.scoring import report_on
 from node.learning.metrics.formulas import evaluate, evaluate_classes
 from node.learning.spec.job import JobSpec
@@ -30,6 +29,7 @@ from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.training.model import predictions
+from node.learning.training.rescaling import rescaled
 from node.learning.worker import one_shot
 from node.ml.ports import LearnerError
 

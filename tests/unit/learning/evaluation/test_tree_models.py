@@ -11,10 +11,10 @@ from typer.testing import CliRunner
 
 from node.api.validation import validate_file
 from node.cli.main import lepton
-from node.learning.evaluation import forest_outputs
 from node.learning.evaluation.predict import columns_of, predict
 from node.learning.evaluation.scoring import report_on
 from node.learning.spec.modelfile import open_forest
+from node.learning.trees import outputs as forest_outputs
 from node.ml.ports import LearnerError
 from tests.tools.forests import CITIES, COLUMNS, LABELS, naive_margins, random_model_file, tree_recipe
 

@@ -10,9 +10,10 @@ import onnxruntime
 import pytest
 from onnxruntime.capi.onnxruntime_pybind11_state import InvalidArgument
 
+from node.learning.backends import export_model
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
-from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.families import Feature
 from node.ml.ports import LearnerError
 
 CATEGORIES = ["Male", "New York", "Köln", "Straße", "12", "7", "7.0", "a", "A", "m²", "a.c", "None", "+A", "Οδός"]
@@ -48,7 +49,7 @@ def model(tmp_path_factory):
         "seed": 0,
     }
     file = train_baseline(json.dumps(recipe).encode(), [write(tmp_path_factory.mktemp("model"), rows)], 1)
-    return file, onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
+    return file, onnxruntime.InferenceSession(export_model(Feature.ONNX, file), providers=["CPUExecutionProvider"])
 
 
 def write(folder, rows):

@@ -8,8 +8,9 @@ import onnxruntime
 import pytest
 from onnxruntime.capi.onnxruntime_pybind11_state import InvalidArgument
 
+from node.learning.backends import export_model
 from node.learning.data.table import read_rows
-from node.learning.export.onnxfile import write_onnx
+from node.learning.spec.families import Feature
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.modelfile import open_forest, write_model
 from node.learning.spec.preprocessing import write_preprocessing
@@ -43,7 +44,7 @@ def run(file, rows, output=None):
         ).reshape(-1, 1)
         for column in open_forest(file)[0].recipe.columns
     }
-    session = onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, file), providers=["CPUExecutionProvider"])
     return session.run(output and [output], inputs)[0]
 
 

@@ -10,11 +10,12 @@ import pytest
 
 import node.local
 from node.api import Member
+from node.learning.backends import export_model
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
-from node.learning.export.onnxfile import write_onnx
 from node.learning.program.catalog import builtin_programs
 from node.learning.program.loader import program_function
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.local.plan import read_scenario
@@ -79,7 +80,7 @@ def test_the_graph_answers_what_predict_does(tmp_path, model, label):
     file = train_baseline(json.dumps(recipe).encode(), [path], 2)
     expected = [list(answer.values()) if label == "classes" else [answer] for answer in predict(file, path)]
 
-    session = onnxruntime.InferenceSession(write_onnx(file), providers=["CPUExecutionProvider"])
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, file), providers=["CPUExecutionProvider"])
     (found,) = session.run(None, inputs_of(rows))
 
     np.testing.assert_allclose(found, expected, rtol=1e-5, atol=1e-5)
@@ -105,4 +106,4 @@ async def test_the_graph_of_a_program_that_reads_images_takes_them(tmp_path):
     np.testing.assert_allclose(found, [list(answer.values()) for answer in predict(file, data)], atol=1e-5)
     assert b"site-packages" not in out.read_bytes()
     with pytest.raises(LearnerError, match="add --data FILE"):
-        write_onnx(file)
+        export_model(Feature.ONNX, file)

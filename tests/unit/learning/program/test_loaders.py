@@ -7,22 +7,23 @@ import numpy as np
 import pytest
 import torch
 
+from node.learning.backends.scaling import initial_model
 from node.learning.data.batches import Batches
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
 from node.learning.data.holdout import split_holdout
 from node.learning.data.summary import summarize
 from node.learning.evaluation import outputs
-from node.learning.evaluation.baseline import initial_model, train_baseline, train_rounds
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import columns_of, judge, predict
-from node.learning.evaluation.scoring import report_on
-from node.learning.evaluation.validation import evaluate_rows
+from node.learning.evaluation.scoring import evaluate_rows, report_on
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import FILES_VARIABLE, Start
+from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError
 

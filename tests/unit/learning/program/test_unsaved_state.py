@@ -9,7 +9,6 @@ import torch
 from node.base.types import OrgId
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
-from node.learning.evaluation.baseline import train_rounds
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import predict
 from node.learning.program import instance, snapshot
@@ -21,6 +20,7 @@ from node.learning.spec.preprocessing import write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
+from node.learning.training.local import train_rounds
 from node.learning.training.model import load, predictions
 from node.learning.training.start_model import with_start_file
 

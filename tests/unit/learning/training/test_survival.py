@@ -11,6 +11,7 @@ import torch
 from node.app.formats.jobfile import terms_from_file
 from node.app.jobs.draft import JobDraftError, draft_from_rows
 from node.base.types import OrgId
+from node.learning.backends import export_model
 from node.learning.data.examples import read_rows
 from node.learning.data.features import statistics_of, training_data
 from node.learning.data.summary import summarize
@@ -19,8 +20,8 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.cross_validation import evaluate_fold
 from node.learning.evaluation.dry_run import try_job
 from node.learning.evaluation.predict import columns_of, judge, predict
-from node.learning.export.onnxfile import write_onnx
 from node.learning.metrics.concordance import concordance_index, evaluate_survival
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare
 from node.learning.spec.statistics import combine
@@ -124,7 +125,9 @@ def test_a_draft_trains_predicts_and_exports(tmp_path):
     assert JobSpec.from_json(json.loads(recipe)).selection.title == "C-index"
     assert published_steps(evaluation, JobSpec.parse(recipe).published_selection, 1) == round(50 * evaluation.headline)
     assert columns_of(risks, model) == {"E_risk": risks}
-    (exported,) = onnxruntime.InferenceSession(write_onnx(model)).run(["E_risk"], {"x": x.reshape(-1, 1)})
+    (exported,) = onnxruntime.InferenceSession(export_model(Feature.ONNX, model)).run(
+        ["E_risk"], {"x": x.reshape(-1, 1)}
+    )
     np.testing.assert_allclose(exported.reshape(-1), risks, atol=1e-5)
 
 

@@ -11,18 +11,20 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.learning.backends import export_model
 from node.learning.data.features import features_of, statistics_of, training_data
 from node.learning.data.rows import Rows
 from node.learning.data.table import read_rows
-from node.learning.evaluation.baseline import train_baseline, train_rounds
-from node.learning.export.onnxfile import write_onnx
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.export.state_dict import write_state_dict
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import prepare, read_preprocessing
 from node.learning.spec.statistics import Scaling, combine
 from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.initialization import initial_parameters
+from node.learning.training.local import train_rounds
 from node.learning.training.model import predictions
 from node.ml.ports import LearnerError
 
@@ -134,7 +136,7 @@ def test_the_onnx_graph_matches_predict(table, columns):
     file = train_baseline(recipe_json(*columns, bins=32), [path], 1)
     preprocessing, parameters = read_preprocessing(open_model(file)[0]), open_model(file)[1]
     features = features_of(preprocessing, read_rows(preprocessing.recipe, path, labelled=False))
-    session = onnxruntime.InferenceSession(write_onnx(file))
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, file))
     inputs = {column["name"]: inputs[column["name"]] for column in columns}
     (outputs,) = session.run(None, inputs)
     np.testing.assert_allclose(outputs[:, 0], predictions(preprocessing, parameters, features), atol=1e-5)

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from node.learning.spec.recipe import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
-from node.learning.worker.local_state import LOCAL_BYTES_MAX
 from node.learning.worker.messages import (
     ErrorReply,
     EvaluateReply,
@@ -19,6 +18,7 @@ from node.learning.worker.messages import (
     read_reply,
 )
 from node.ml.metrics import Evaluation
+from node.ml.ports import LOCAL_BYTES_MAX
 from node.programs.framing import FrameError
 
 GOOD = [

@@ -13,7 +13,7 @@ from node.learning.trees.table import open_table
 from node.learning.worker.host import Host
 from node.learning.worker.launch import Launch
 from node.learning.worker.learner import ProcessLearner
-from node.learning.worker.messages import StatisticsReply
+from node.learning.worker.messages import StatisticsReply, StatisticsRequest
 from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.ml.ports import LearnerError
 from tests.tools.tree_jobs import HEADER, tree_recipe, tree_rows
@@ -53,7 +53,7 @@ async def test_a_host_that_cannot_store_the_data_is_stopped_and_replaced(tmp_pat
 
     worker = RemoteWorker(connect, HostSettings(), Launch((), {}, None))
     with pytest.raises(LearnerError, match="cannot store the job's data"):
-        await worker.call({"do": "statistics"}, [b"{}"], StatisticsReply, print, data)
+        await worker.call(StatisticsRequest(), [b"{}"], StatisticsReply, print, data)
 
     assert [link.is_stopped for link in links] == [True, True]
 
@@ -69,7 +69,7 @@ async def test_a_host_computes_the_same_histograms_and_keeps_its_rows_loaded(tmp
         preprocessing = read_preprocessing(encoded)
         state = Boosting(preprocessing, None).initial()
 
-        histograms = await learner.histograms(job, encoded, data, state, evaluates=False)
+        histograms = await learner.contribute(job, encoded, data, state, evaluates=False)
 
         site = Site(preprocessing, open_table(preprocessing.recipe, data, b""))
         assert histograms.words == site.contribute(state).tobytes()

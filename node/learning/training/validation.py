@@ -1,9 +1,9 @@
-"""Evaluates a model on labelled rows: the label's built-in metrics, the loss, and a program's `evaluate`."""
+"""Evaluates a network on labelled rows: the label's built-in metrics, the loss, and a program's `evaluate`."""
 
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from numbers import Real
 from typing import Any, Final
 
@@ -13,16 +13,13 @@ from torch import nn
 
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
-from node.learning.data.rows import Floats, Rows, untransformed
-from node.learning.evaluation.forest_outputs import forest_outputs
-from node.learning.metrics.concordance import evaluate_survival
-from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
+from node.learning.data.rows import Floats, Rows
+from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import config_of, format_names, program_function, wrap_program_errors
 from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
-from node.learning.spec.columns import Numeric, Survival
-from node.learning.spec.forest_codec import decode_forest
+from node.learning.spec.columns import Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Program, Recipe
 from node.learning.training.forward import scores_of
@@ -35,52 +32,14 @@ ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""
 
 
-@dataclass(frozen=True, slots=True)
-class LabelledOutputs:
-    """Labels and predictions: one pair per row, or for tensor targets, per sampled element.
-
-    A program's `collate` or stream may have changed the order of the pairs.
-    """
-
-    labels: Floats
-    predictions: Floats
-
-    def evaluate(self, recipe: Recipe) -> Evaluation:
-        """Compute the label's built-in metrics. For trees, they include the loss if the job selects by it."""
-        evaluation = self._built_in(recipe)
-        if not recipe.is_trees or recipe.selected_metric != LOSS or not len(self.labels):
-            return evaluation
-        loss = evaluation.log_loss
-        if loss is None:
-            loss = math.sqrt(np.square(self.labels - self.predictions).mean())
-        return replace(evaluation, metrics={LOSS: loss}, selected=LOSS)
-
-    def _built_in(self, recipe: Recipe) -> Evaluation:
-        if isinstance(recipe.label, Survival):
-            return evaluate_survival(self.labels, self.predictions)
-        if isinstance(recipe.label, Numeric):
-            return evaluate_numbers(untransformed(recipe.label, self.labels), self.predictions)
-        return (evaluate_classes if recipe.classes else evaluate)(self.labels, self.predictions)
-
-
-def evaluate_rows(
+def evaluate_network(
     preprocessing: Preprocessing, parameters: bytes, rows: Rows, *, secret_seeds: bool = False
-) -> Evaluation:
-    """Evaluate parameters on rows that were read with their labels. Raises `LearnerError`.
+) -> tuple[Evaluation, LabelledOutputs | None]:
+    """Return the metrics on labelled rows, and the outputs if the job has a label. Raises `LearnerError`.
 
     With `secret_seeds`, nobody can replay the noise that a program's `evaluate` adds to its metrics.
     """
-    return evaluate_with_outputs(preprocessing, parameters, rows, secret_seeds=secret_seeds)[0]
-
-
-def evaluate_with_outputs(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, *, secret_seeds: bool = False
-) -> tuple[Evaluation, LabelledOutputs | None]:
-    """Like `evaluate_rows`, but also return the model's outputs if the job has a label."""
     recipe = preprocessing.recipe
-    if recipe.is_trees:
-        pairs = outputs_on(preprocessing, parameters, rows)
-        return pairs.evaluate(recipe), pairs
     network, batches = _prepare(preprocessing, parameters, rows)
     selected = recipe.selected_metric
     with torch.no_grad():
@@ -103,11 +62,8 @@ def evaluate_with_outputs(
     return replace(evaluation, metrics=finite, selected=selected), outputs
 
 
-def outputs_on(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
+def network_outputs(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
     """Return the labels and predictions of a job with a label. Raises `LearnerError`."""
-    if preprocessing.recipe.is_trees:
-        assert rows.labels is not None, "trees have a label for each row"
-        return LabelledOutputs(rows.labels, forest_outputs(preprocessing.recipe, decode_forest(parameters), rows))
     network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
         return _labelled_outputs(preprocessing, network, batches, rows.labels)

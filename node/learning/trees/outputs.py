@@ -5,13 +5,10 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.learning.data.additions import notes_on_unseen
 from node.learning.data.rows import Rows
 from node.learning.spec.forest import Forest
-from node.learning.spec.forest_codec import decode_forest
-from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.matrix import matrix_of, notes_on_rare
+from node.learning.trees.matrix import matrix_of
 from node.learning.trees.prediction import margins, predictions
 
 BLOCK_CELLS: Final = 1 << 22
@@ -27,10 +24,3 @@ def forest_outputs(recipe: Recipe, forest: Forest, rows: Rows) -> NDArray[np.flo
     if not recipe.classes:
         return outputs[:, 0]
     return np.hstack([1 - outputs, outputs]) if len(forest.base) == 1 else outputs
-
-
-def notes_on_categories(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> list[str]:
-    """Count the rows with a category that a model of any kind does not know, and say how it treats them."""
-    if not preprocessing.recipe.is_trees:
-        return notes_on_unseen(preprocessing, rows)
-    return notes_on_rare(preprocessing.recipe, decode_forest(parameters).features, rows)
