@@ -1,7 +1,6 @@
 """Writes a file under a temporary name first, so that an incomplete file never appears under the final name."""
 
 import os
-import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +17,7 @@ def atomic_write(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
     `OSError`.
     """
     # Other users may be able to write to the folder. They cannot guess the name, and an existing file is never opened.
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
+    draft = path.with_name(f".{path.name}.{os.urandom(6).hex()}")
     opened = open(draft, "xb", opener=lambda name, flags: os.open(name, flags | os.O_NOFOLLOW, mode))  # noqa: SIM115
     try:
         with opened as file:

@@ -15,7 +15,7 @@ def main() -> None:
         # `lepton spawn` runs a program in this process too, so it must hash strings as the members' workers do.
         command = [sys.executable, "-P", "-m", "node.cli", *sys.argv[1:]]
         os.execve(sys.executable, command, {**os.environ, "PYTHONHASHSEED": "0"})
-    # The import takes a second. During it, Ctrl-C should exit without a traceback, unless SIGINT is ignored.
+    # During the import, Ctrl-C should exit without a traceback, unless SIGINT is ignored.
     is_default = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)

@@ -111,7 +111,8 @@ class RootGroup(_LazyGroup):
             for panel, commands in _PANELS.items()
             for name, (_, summary) in commands.items()
         }
-        TyperGroup.format_help(listing, ctx, formatter)
+        with permanent_imports():  # Typer imports Rich's Markdown renderer here
+            TyperGroup.format_help(listing, ctx, formatter)
 
 
 def lazy_group(help: str, functions: Mapping[str, str]) -> typer.Typer:

@@ -26,16 +26,20 @@ def status(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton status --json
     """
-    report = call_daemon(context.obj, lambda client: client.status())
     if json:
-        print_json(report)
+        print_json(call_daemon(context.obj, lambda client: client.status()))
         return
+    report, waiting = call_daemon(context.obj, _status_and_waiting_rows)
     daemon = daemon_info(dict(report))
-    waiting = call_daemon(context.obj, lambda client: _waiting_rows(client, report["org"]))
     rows = [*_status_rows(report, daemon), *waiting]
     print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
         console.print(peers_table(daemon))
+
+
+async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[tuple[str, str]]]:
+    report = await client.status()
+    return report, await _waiting_rows(client, report["org"])
 
 
 async def _waiting_rows(client: OperatorClient, org: str) -> list[tuple[str, str]]:

@@ -4,11 +4,13 @@ Users and peers choose much of what is printed. By default, Rich would read `[b]
 emoji, and colour what looks like a number or a path. To style text, use `rich.text.Text`.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
-from rich.progress import TextColumn
 from rich.table import Column
+
+if TYPE_CHECKING:
+    from rich.progress import TextColumn
 
 
 def plain_console(**options: Any) -> Console:
@@ -16,6 +18,8 @@ def plain_console(**options: Any) -> Console:
     return Console(markup=False, emoji=False, highlight=False, **options)
 
 
-def text_column(template: str, column: Column | None = None) -> TextColumn:
+def text_column(template: str, column: Column | None = None) -> "TextColumn":
     """A column of a progress bar, which ignores the console's settings. `template` is formatted with `task`."""
+    from rich.progress import TextColumn  # slow to import, and most commands show no progress
+
     return TextColumn(template, markup=False, table_column=column)
