@@ -22,8 +22,8 @@ from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
 from node.base.read_hints import code_hints, describe_inapplicable
+from node.learning.spec.families import DRAFTABLE, TABULAR
 from node.learning.spec.job import JobSpec
-from node.learning.spec.trees import TREES
 from node.ledger.contracts import training
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
@@ -115,7 +115,7 @@ class Jobs:
         *,
         label: str,
         event: str | None = None,
-        model: Literal["trees"] | None = None,
+        model: str | None = None,
         schema: str = "",
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -139,15 +139,16 @@ class Jobs:
         from node.app.jobs.draft import draft_from_rows, draft_from_schema
         from node.tables import code_hints
 
-        if model not in (None, TREES):
-            raise InvalidArgument(f'model must be "trees" or None, not {model!r}')
-        is_trees = model == TREES
+        if model not in (None, *DRAFTABLE):
+            names = ", ".join(f'"{name}"' for name in DRAFTABLE)
+            raise InvalidArgument(f"model must be {names} or None, not {model!r}")
+        family = TABULAR if model is None else DRAFTABLE[model]
         hints = (*read_as, *code_hints(missing, real))
         if table is None:
             if missing or real:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
-            return Draft(source, draft_from_schema(source, columns, label, event, is_trees=is_trees))
+            return Draft(source, draft_from_schema(source, columns, label, event, family=family))
         async with file_or_data_set(self._session, table) as path:
             size = await run_in_thread(lambda: path.stat().st_size)
             drafted = await run_in_thread(
@@ -155,7 +156,7 @@ class Jobs:
                     path,
                     label,
                     event=event,
-                    is_trees=is_trees,
+                    family=family,
                     read_as=hints,
                     progress=lambda done: progress(done, size),
                 )
@@ -195,7 +196,7 @@ class Jobs:
         file, session = Path(file), self._session
         job = JobFile.read(file, warn=session.say, rounds=rounds)
         terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
-        hints = (*read_as, *code_hints(missing, real))
+        family, hints = JobSpec.lenient(terms.recipe).family, (*read_as, *code_hints(missing, real))
         if hints and not JobSpec.lenient(terms.recipe).has_columns:
             raise InvalidArgument(describe_inapplicable(hints))
 
@@ -207,13 +208,14 @@ class Jobs:
             await run_in_thread(lambda: require_unused(kept))
         learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept)
         async with file_or_data_set(session, data) as path:
-            if job.is_trees or (JobSpec.lenient(terms.recipe).program is None and learner.requested_device == "auto"):
+            # A program needs a sandbox, and only a worker applies the member's choice of device to tensors.
+            if not family.runs_program and (learner.requested_device == "auto" or not family.has_tensors):
                 trial = await run_in_thread(lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints))
             else:
                 trial = await run_in_thread(
                     lambda: one_shot.try_program(learner, terms.recipe, path, terms.rounds, show, limit, hints)
                 )
-        wanted = (job.aggregation.secure or "auto") if job.is_trees else job.aggregation.secure
+        wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
         return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
 

@@ -7,34 +7,33 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.approved_rows import approved_data_of, approved_rows
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data, is_data_set
+from node.api.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
+from node.api.model_exports import export_file, export_format, export_state_dict, require_onnx
+from node.api.model_files import excluded_tensors, local_tensors, read_model_file
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
+from node.app.formats.job_forms import form_of
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import PRIVATE, atomic_write
-from node.base.output_links import require_no_output_link
 from node.base.read_hints import code_hints
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
-from node.learning.script.layout import Layout
+from node.learning.spec.families import Feature
 from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
+from node.learning.spec.modelfile import family_of_model, open_model
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.trees import ESTIMATORS_MAX, Trees
 from node.learning.trees.summary import ForestSummary, summarize
-from node.learning.worker.local_state import local_beside, missed_rounds
 from node.ledger.contracts.training import ROUNDS_MAX
-from node.programs.output import printable
 
 if TYPE_CHECKING:
     import pyarrow
@@ -43,8 +42,6 @@ if TYPE_CHECKING:
 
 FLOAT32_BYTES = 4
 LEARNING_RATE_MAX = 100
-STATE_DICT_SUFFIXES = (".pt", ".pth", ".safetensors")
-XGBOOST_SUFFIX = ".json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,9 +130,9 @@ class Models:
     async def show(self, model: Path | str) -> Model:
         """Return a model's digest, size and preprocessing, and the feature importances of trees."""
         path, version = await self._file_of(model)
-        content = await run_in_thread(lambda: _read(path))
+        content = await run_in_thread(lambda: read_model_file(path))
         preprocessing, parameters = open_model(content)
-        trees = summarize(decode_forest(parameters)) if JobSpec.within(preprocessing).is_trees else None
+        trees = None if JobSpec.within(preprocessing).family.has_tensors else summarize(decode_forest(parameters))
         size = len(parameters) // FLOAT32_BYTES if trees is None else trees.nodes
         return Model(path, hashlib.sha256(content).hexdigest(), size, json.loads(preprocessing), version, trees)
 
@@ -166,12 +163,12 @@ class Models:
         from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
-        content = await run_in_thread(lambda: _read(path))
+        content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def run_prediction(source: Path) -> Predictions:
             predict_fn = predict_in_process
-            if _has_custom_program(content):
+            if family_of_model(content).runs_program:
                 # A custom program runs in a sandboxed subprocess.
                 predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
             predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=hints)
@@ -211,7 +208,7 @@ class Models:
         from node.learning.worker import one_shot
 
         path, version = await self._file_of(model)
-        content = await run_in_thread(lambda: _read(path))
+        content = await run_in_thread(lambda: read_model_file(path))
         # The job's split brings the approval's own hints.
         named = path if data is None else model
         hints = await reading_hints(
@@ -220,9 +217,9 @@ class Models:
 
         def run_evaluation(source: Path, split: JobSplit | None) -> ModelReport:
             report = report_on
-            if _has_custom_program(content):
-                local = self._local_tensors(path, content)
-                if local == b"" and _excluded_tensors(content):
+            if family_of_model(content).runs_program:
+                local = local_tensors(path, content, self._session.say)
+                if local == b"" and excluded_tensors(content):
                     self._session.say("the script's excluded layers are untrained: this member has none for this model")
                 report = partial(one_shot.report_on, local_learner(self._session.folder), local=local)
             return report(content, source, split, accepted=accept_range, read_as=hints)
@@ -276,23 +273,23 @@ class Models:
             raise InvalidArgument("fine-tuning needs a job, such as 3f9a, because a model file names no approved rows")
         job = await self._job_of(model)
         spec = JobSpec.from_json(job["recipe"])
-        if spec.is_script:
-            raise InvalidArgument(
-                "a training script has its own loop, so Lepton cannot fine-tune its model. Load the result of "
-                f"`lepton model export {model} --out model.pt` in the script, and run it outside Lepton"
-            )
-        earlier, settings = spec.start.rounds if spec.start else 0, spec.recipe.model
-        if isinstance(settings, Trees):
-            if (rounds or 0) > ESTIMATORS_MAX or (learning_rate or 0) > 1:
-                raise InvalidArgument(f"for trees, --rounds must be at most {ESTIMATORS_MAX}, and --learning-rate 1")
-            rounds = rounds or min(default_rounds(settings.n_estimators + earlier), ESTIMATORS_MAX)
-        search = Search(rounds or default_rounds(job["rounds"] + earlier), learning_rate)
-        content = await run_in_thread(lambda: _read(path))
+        spec.family.require(Feature.FINETUNE, InvalidArgument, model=model)
+        earlier = spec.start.rounds if spec.start else 0
+        default = default_rounds(form_of(spec.family).file_rounds(spec.recipe, job["rounds"]) + earlier)
+        if spec.family.tuning_limits is not None:
+            rounds_max, rate_max = spec.family.tuning_limits
+            if (rounds or 0) > rounds_max or (learning_rate or 0) > rate_max:
+                raise InvalidArgument(
+                    f"for {spec.family.name}, --rounds must be at most {rounds_max}, and --learning-rate {rate_max}"
+                )
+            default = min(default, rounds_max)
+        search = Search(rounds or default, learning_rate)
+        content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, path, content, code_hints(missing, real))
 
         def run_finetuning(source: Path, split: JobSplit) -> ModelComparison:
             train = finetune
-            if _has_custom_program(content):
+            if family_of_model(content).runs_program:
                 train = partial(one_shot.finetune, local_learner(self._session.folder, show_output=True))
             comparison, fine_tuned = train(content, source, split, search, progress, hints)
             if out is not None:
@@ -317,37 +314,16 @@ class Models:
             InvalidArgument: `out` is the model file itself, the model has no such format, or the `onnx` extra is not
                 installed.
         """
-        suffix = Path(out).suffix.lower()
-        if suffix in STATE_DICT_SUFFIXES:
+        target = export_format(Path(out))
+        if target is Feature.STATE_DICT:
             await self._export_tensors(model, Path(out), data)
             return
-        if suffix == XGBOOST_SUFFIX:
-            # Imported lazily: other calls must not load pyarrow.
-            from node.learning.export.xgboost_json import write_xgboost
-
-            path, _ = await self._file_of(model)
-            await run_in_thread(lambda: _write_export(Path(out), write_xgboost(_read_for_export(path, Path(out)))))
-            return
-        if not all(map(find_spec, ("onnx", "onnxscript"))):
-            raise InvalidArgument(
-                "ONNX export needs the packages onnx and onnxscript; install them with: pip install '.[onnx]'"
-            )
-        # Imported lazily: the daemon and other calls must not load torch.
-        from node.learning.export.onnxfile import write_onnx
-        from node.learning.worker import one_shot
-
+        if target is Feature.ONNX:
+            require_onnx()
         path, _ = await self._file_of(model)
-
-        def run_export(sample: Path | None) -> bytes:
-            content = _read_for_export(path, Path(out))
-            if JobSpec.within(open_model(content)[0]).is_script:
-                raise InvalidArgument("a training script's model cannot be exported to ONNX; use --out model.pt")
-            if not _has_custom_program(content):
-                return write_onnx(content)
-            return one_shot.export(local_learner(self._session.folder), content, sample)
-
+        data = data if target is Feature.ONNX else None
         async with nullcontext() if data is None else find_data(self._session, data) as sample:
-            await run_in_thread(lambda: _write_export(Path(out), run_export(sample)))
+            await run_in_thread(lambda: export_file(self._session, path, Path(out), sample))
 
     async def features(
         self,
@@ -377,7 +353,7 @@ class Models:
         if out is not None and Path(out).suffix.lower() != ".parquet":
             raise InvalidArgument(f"--out must be a .parquet file, which keeps the columns' types; got {out}")
         path, _ = await self._file_of(model)
-        content = await run_in_thread(lambda: _read(path))
+        content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def convert(source: Path) -> "pyarrow.Table":
@@ -407,53 +383,19 @@ class Models:
 
     async def _export_tensors(self, model: Path | str, out: Path, data: Path | str | None) -> None:
         path, version = await self._file_of(model)
-        if await run_in_thread(lambda: self._export_state_dict(path, out)):
+        if await run_in_thread(lambda: export_state_dict(self._session, path, out)):
             return
         if data is not None:
             async with find_data(self._session, data) as source:
-                await run_in_thread(lambda: self._export_state_dict(path, out, source))
+                await run_in_thread(lambda: export_state_dict(self._session, path, out, source))
         elif version is not None and self._session.settings.org in (job := await self._job_of(str(model)))["rows"]:
             async with approved_data_of(self._session, job, version) as (source, _):
-                await run_in_thread(lambda: self._export_state_dict(path, out, source))
+                await run_in_thread(lambda: export_state_dict(self._session, path, out, source))
         else:
             raise InvalidArgument(
                 "the model has tensors, such as frozen layers, that only its training script can build; give it "
                 "data that it can load with --data PATH"
             )
-
-    def _export_state_dict(self, path: Path, out: Path, data: Path | None = None) -> bool:
-        """Return False, and write nothing, if a training script must run on data to build its model."""
-        # Imported lazily: the daemon and other calls must not load torch.
-        from node.learning.export.state_dict import to_torch_format, write_state_dict
-        from node.learning.worker import one_shot
-
-        content = _read_for_export(path, out)
-        if _has_custom_program(content):
-            local = self._local_tensors(path, content)
-            state = one_shot.export_state_dict(local_learner(self._session.folder), content, local, data)
-            if not state:
-                return False
-            if local == b"" and (excluded := _excluded_tensors(content)):
-                self._session.say(
-                    f"the export lacks {', '.join(excluded[:3])}{' and more' * bool(excluded[3:])}: excluded layers "
-                    "exist only at a member that trained them for this model. Load it with strict=False"
-                )
-        else:
-            state = write_state_dict(content)
-        _write_export(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
-        return True
-
-    def _local_tensors(self, path: Path, model_file: bytes) -> bytes | None:
-        """The tensors that a training script keeps at this member for a model. None for other models."""
-        if not JobSpec.within(open_model(model_file)[0]).is_script:
-            return None
-        if (local := local_beside(path)) and (missed := missed_rounds(path)) and _excluded_tensors(model_file):
-            rounds = f"rounds {missed[0]} to {missed[-1]}" if missed[1:] else f"round {missed[0]}"
-            self._session.say(
-                f"this member missed {rounds}, so its excluded layers are older than the rest of this model and may "
-                "not fit it. Compare it with a round that this member trained: lepton model evaluate JOB/ROUND"
-            )
-        return local
 
     def _check_output(self, out: Path) -> None:
         """Reject a bad destination before training starts."""
@@ -492,11 +434,13 @@ class Models:
         for version in await self.list(id_.hex()):
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
-        if JobSpec.from_json((found := await self._job_of(model))["recipe"]).is_trees:
-            if found["state"] == "done" and round_:
-                raise InvalidArgument(f"a job with trees keeps only its final model; use {job} instead of {model}")
+        details = await self._job_of(model)
+        family, state = JobSpec.from_json(details["recipe"]).family, details["state"]
+        if state == "done" and round_:
+            family.require(Feature.ROUND_MODELS, InvalidArgument, advice=f"use {job} instead of {model}")
+        if not family.supports(Feature.ROUND_MODELS):
             raise InvalidArgument(
-                f"job {job} has no model: trees have one only when their job is done, and its state is {found['state']}"
+                f"job {job} has no model: {family.name} have one only when their job is done, and its state is {state}"
             )
         raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
 
@@ -504,7 +448,7 @@ class Models:
 async def read_model(session: Session, model: Path | str) -> bytes:
     """The contents of a model file, or of the model with this name. Raises `InvalidArgument`."""
     path, _ = await Models(session)._file_of(model)
-    return await run_in_thread(lambda: _read(path))
+    return await run_in_thread(lambda: read_model_file(path))
 
 
 async def reading_hints(
@@ -531,43 +475,3 @@ def _in_memory(path: Path) -> "TableSource":
 
 def _is_file(model: Path | str) -> bool:
     return isinstance(model, Path) or model.endswith(".safetensors")
-
-
-def _has_custom_program(model_file: bytes) -> bool:
-    preprocessing, _ = open_model(model_file)
-    return JobSpec.within(preprocessing).program is not None
-
-
-def _excluded_tensors(model_file: bytes) -> list[str]:
-    program = JobSpec.within(open_model(model_file)[0]).program
-    assert program is not None, "a script is a program"
-    return [printable(name) for name in Layout.in_source(program.source).excluded]
-
-
-def _read_for_export(path: Path, out: Path) -> bytes:
-    """Read a model file. Raises `InvalidArgument` unless it can be exported to `out`."""
-    content, suffix = _read(path), out.suffix.lower()
-    if out.exists() and out.samefile(path):
-        raise InvalidArgument(f"{out} is the model file itself; export the model to another file")
-    is_trees = JobSpec.within(open_model(content)[0]).is_trees
-    if is_trees and suffix not in (XGBOOST_SUFFIX, ".onnx"):
-        raise InvalidArgument(f"cannot export trees to {out.name}; use --out model.json for XGBoost, or model.onnx")
-    if not is_trees and suffix == XGBOOST_SUFFIX:
-        raise InvalidArgument("only trees can be exported to XGBoost's JSON format; use --out model.onnx or model.pt")
-    return content
-
-
-def _write_export(out: Path, content: bytes) -> None:
-    with atomic_write(out, mode=0o666) as file:
-        file.write(content)
-
-
-def _read(path: Path) -> bytes:
-    try:
-        require_no_output_link(path)
-        # An untrusted file could be a sparse file of several terabytes.
-        if path.stat().st_size > MODEL_FILE_BYTES_MAX:
-            raise InvalidArgument(f"{path} exceeds the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB for a model file")
-        return path.read_bytes()
-    except OSError as error:
-        raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error

@@ -2,11 +2,12 @@
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from node.cli.basics import CommandError
+from node.learning.spec.families import DRAFTABLE
 
 # A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
 READ_AS_HELP = (
@@ -53,10 +54,11 @@ NodeConfig = Annotated[
 ]
 
 
-class ModelName(StrEnum):
+if TYPE_CHECKING:
+    ModelName = StrEnum
+else:
+    ModelName = StrEnum("ModelName", list(DRAFTABLE))
     """The choices for `--model`."""
-
-    TREES = "trees"
 
 
 def reject_arguments(arguments: list[str] | None) -> None:

@@ -27,7 +27,7 @@ from node.cli.draft_options import (
 )
 from node.cli.progress import byte_bar
 from node.cli.table import print_notes
-from node.learning.spec.trees import TREES
+from node.learning.spec.families import DRAFTABLE
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 
 if TYPE_CHECKING:
@@ -165,10 +165,10 @@ def _from_table(
     epsilon: float | None,
 ) -> None:
     # Imported lazily: loads pyarrow.
-    from node.app.jobs.draft import require_trees_apply
+    from node.app.jobs.draft import require_options
 
     if model is not None:
-        require_trees_apply(event=event, epsilon=epsilon)
+        require_options(DRAFTABLE[model], event=event, epsilon=epsilon)
     out = target.out
     require_replaceable(out, force=target.force)
     with byte_bar("reading") as bar:
@@ -178,7 +178,7 @@ def _from_table(
                 source.path,
                 label=label,
                 event=event,
-                model=TREES if model else None,
+                model=model,
                 schema=source.schema,
                 read_as=source.read_as,
                 missing=source.missing,
@@ -203,8 +203,9 @@ def _from_table(
 def _draft_row(column: "Input") -> tuple[str, str, str]:
     if not column.is_taken:
         return column.name, "excluded", column.why_not
-    notes = [f"rare categories commented out: {len(column.rare)}"] * bool(column.rare)
-    notes += [f"treated as missing: {', '.join(map(str, column.missing))}"] * bool(column.missing)
+    notes = [f"rare categories commented out: {len(column.rare)}"] if column.rare else []
+    if column.missing:
+        notes.append(f"treated as missing: {', '.join(map(str, column.missing))}")
     return column.name, column.kind, "; ".join([*notes, *column.remarks])
 
 

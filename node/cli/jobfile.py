@@ -13,15 +13,16 @@ from node.api.jobs import Tried
 from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.common.terminal import text_column
 from node.app.common.units import counted
+from node.app.formats.job_forms import form_of
 from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.base.limits import GROUP_IDS
-from node.cli.common import Json, call_member, console, print_json, print_table
+from node.cli.basics import Json, console, print_json, print_table
+from node.cli.common import call_member
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.table import print_notes
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
@@ -29,7 +30,8 @@ from node.ml.selection import resolution_notes
 
 if TYPE_CHECKING:
     # For annotations only: these modules load pyarrow and torch.
-    from node.learning.evaluation.dry_run import Boosted, Trial
+    from node.learning.backends.interface import Boosted
+    from node.learning.evaluation.dry_run import Trial
     from node.ml.metrics import Evaluation
 
 VALUE_BYTES = 4
@@ -86,16 +88,16 @@ def check(
         )
     terms, trial = tried.terms, tried.trial
     print_notes([*trial.notes, *resolution_notes(JobSpec.parse(terms.recipe).selection)])
-    model = JobSpec.parse(terms.recipe).recipe.model
-    rounds = model.n_estimators if isinstance(model, Trees) else terms.rounds
+    recipe = JobSpec.parse(terms.recipe).recipe
+    rounds = form_of(recipe.family).file_rounds(recipe, terms.rounds)
     if json:
         print_json(trial_as_json(terms.recipe, rounds, trial))
         return
     # A program's sandbox writes its own trial, so only the recipe says whether the model is trees.
-    if isinstance(model, Trees) and trial.boosted is not None:
+    if recipe.family.sums_histograms and trial.boosted is not None:
         _print_trees(file, data, rounds, tried, trial.boosted)
         return
-    print_trial(file, data, rounds, trial, secure=tried.secure, has_own_loop=JobSpec.parse(terms.recipe).has_own_loop)
+    print_trial(file, data, rounds, trial, secure=tried.secure, owns_loop=recipe.family.owns_loop)
     if (guarantee := _guarantee(terms.recipe)) is not None:
         console.print(
             f"Differential privacy: {guarantee}. The noise differs on every run, and it matters less in a federated "
@@ -108,7 +110,7 @@ def check(
 
 def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted: "Boosted") -> None:
     trial, spec = tried.trial, JobSpec.parse(tried.terms.recipe)
-    rounds = f"{boosted.rounds} of {rounds_max}" + ", stopped early" * (boosted.rounds < rounds_max)
+    rounds = f"{boosted.rounds} of {rounds_max}" + (", stopped early" if boosted.rounds < rounds_max else "")
     features = [f"{name} {share:.0%}" for name, share in boosted.importances.items() if share][:FEATURES_SHOWN]
     penalties = [name for name in ("gamma", "reg_alpha") if getattr(spec.trees, name)]
     no_split = f"none: no tree has a split; try a lower {' or '.join([*penalties, 'min_child_weight'])}"
@@ -143,8 +145,10 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
         f"values_max below {trial.update_values:,}",
     ]
     limits.append(f"contributors_min above {tried.minimum or 'the number of participants'}")
-    limits += [f"require_secure with fewer than {SECURE_MINIMUM} participants"] * (tried.secure is not True)
-    limits += ["allow_open_columns = false"] * spec.has_open_columns
+    if tried.secure is not True:
+        limits.append(f"require_secure with fewer than {SECURE_MINIMUM} participants")
+    if spec.has_open_columns:
+        limits.append("allow_open_columns = false")
     obstacles = [
         ("privacy budget", "a data set with a budget cannot train trees"),
         ("[egress] limits", "; ".join(limits)),
@@ -168,7 +172,7 @@ def print_trial(
     trial: "Trial",
     *,
     secure: bool | Literal["auto"] = False,
-    has_own_loop: bool = False,
+    owns_loop: bool = False,
 ) -> None:
     """Print a dry run's metrics, and what a federated run would share."""
     noiseless = [] if trial.without_noise is None else _metric_rows(trial.without_noise)
@@ -187,7 +191,7 @@ def print_trial(
     if not trial.held_out.rows:
         console.print(NOT_EVALUATED, soft_wrap=True)
     elif not trial.held_out.has_enough_rows:
-        console.print(TOO_FEW_REPORTED if has_own_loop else TOO_FEW_ROWS, soft_wrap=True)
+        console.print(TOO_FEW_REPORTED if owns_loop else TOO_FEW_ROWS, soft_wrap=True)
     print_table(
         "what a federated run would share", ["shared with", "data"], [*_shared_rows(trial), _update_row(trial, secure)]
     )
@@ -305,16 +309,16 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
         "too few rows",
         "a member needs at least 5 rows with the same label; values in fewer than 5 rows are excluded",
     )
-    rows = [
-        ("[egress] limits", f"values_max below {trial.update_values:,}{_growth(trial)} blocks the job"),
-        *[("[egress] limits", "allow_open_columns = false blocks the job")] * bool(trial.values_per_participant),
-        ("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"),
-    ]
+    rows = [("[egress] limits", f"values_max below {trial.update_values:,}{_growth(trial)} blocks the job")]
+    if trial.values_per_participant:
+        rows.append(("[egress] limits", "allow_open_columns = false blocks the job"))
+    rows.append(("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"))
     if isinstance(spec.recipe.label, Survival):
         few_rows = ("too few rows", "a member needs at least 5 rows; input values in fewer than 5 rows are excluded")
-    if not _column_names(spec.recipe):
-        return rows + [("too few examples", "a member needs at least 5")] * (trial.without_noise is None)
-    return rows + [few_rows] * (trial.without_noise is None) + _column_rows(spec)
+    has_columns = bool(_column_names(spec.recipe))
+    if trial.without_noise is None:
+        rows.append(few_rows if has_columns else ("too few examples", "a member needs at least 5"))
+    return rows + _column_rows(spec) if has_columns else rows
 
 
 def _column_rows(spec: JobSpec) -> list[tuple[str, str]]:
@@ -322,7 +326,9 @@ def _column_rows(spec: JobSpec) -> list[tuple[str, str]]:
     categorical = [column for column in _categorical(spec.recipe) if not column.open]
     rows = [("missing column", f"all {len(columns)} columns are required; any but the label may be empty")]
     rows += [("different category names", f"{column.name}: {', '.join(column.categories)}") for column in categorical]
-    return rows + [("values out of range", ", ".join(ranged))] * bool(ranged)
+    if ranged:
+        rows.append(("values out of range", ", ".join(ranged)))
+    return rows
 
 
 def _guarantee(recipe: bytes) -> str | None:

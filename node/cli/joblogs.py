@@ -28,6 +28,6 @@ def logs(
     elif lines:
         typer.echo("\n".join(lines))
     else:
-        is_trees = call_member(context.obj, lambda member: member.jobs.get(job)).get("boosting") is not None
+        is_boosting = call_member(context.obj, lambda member: member.jobs.get(job)).get("boosting") is not None
         no_program = f"A tree job has no program that prints. For its progress, run: lepton job watch {job[:16]}"
-        print_note(no_program if is_trees else "The job's program has printed nothing on this member.")
+        print_note(no_program if is_boosting else "The job's program has printed nothing on this member.")

@@ -48,7 +48,7 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
 
 
 def _command_for_model(job: Job) -> str:
-    if JobSpec.from_json(job["recipe"]).has_own_loop:
+    if JobSpec.from_json(job["recipe"]).family.owns_loop:
         return f"lepton model export {job['id'][:16]} --out model.safetensors"
     return f"lepton model predict {job['id'][:16]} --data FILE"
 

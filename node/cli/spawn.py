@@ -7,7 +7,6 @@ import typer
 from node.cli.basics import CommandError
 from node.cli.draft_options import (
     ExtraFiles,
-    ModelName,
     NodeConfig,
     RunConfig,
     ScriptArguments,
@@ -24,6 +23,7 @@ from node.cli.spawn_options import (
     Members,
     Missing,
     Model,
+    ModelName,
     ReadAs,
     Real,
     Rounds,

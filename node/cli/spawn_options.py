@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from node.cli.draft_options import ModelName
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 SEED_MAX = (1 << 53) - 1
@@ -28,6 +27,14 @@ Scenario = Annotated[
         "one data file per organisation, such as north.csv."
     ),
 ]
+
+
+class ModelName(StrEnum):
+    """The models that can replace a scenario's."""
+
+    TREES = "trees"
+
+
 Model = Annotated[ModelName | None, typer.Option(help="Train gradient-boosted trees instead of the scenario's model.")]
 Members = Annotated[
     int | None,

@@ -144,8 +144,8 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
             if options.keep:
                 print_member_commands(console, cluster)
             try:
-                await watch(cluster, job, rounds, screen, has_long_rounds=scenario.spec.has_own_loop)
-                if scenario.spec.is_script:
+                await watch(cluster, job, rounds, screen, has_long_rounds=scenario.spec.family.owns_loop)
+                if scenario.spec.family.is_resident:
                     screen.step("Running the rest of the script")
                     await wait_for_scripts(cluster, job)
             finally:
@@ -251,7 +251,7 @@ def _report(
     print_line(console, f"SHA-256: {ended.job['model']}")
     print_line(console, f"Ledger:  height {head['height']}, head {head['head_digest'][:16]}")
     print_line(console, f"Time:    {seconds:.0f} s")
-    if scenario.spec.has_own_loop:
+    if scenario.spec.family.owns_loop:
         member, model = short_path(cluster.folder(cluster.orgs[0])), short_path(Path(ended.model_path))
         print_line(console, f"Export:  lepton --dir {member} model export --model {model} --out model.safetensors")
     if not options.keep:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
-from node.app.formats.tree_job import recipe_with_rounds
+from node.app.formats.job_forms import form_of
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
@@ -102,8 +102,8 @@ def measure(
     # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
     recipe = scenario.spec.encoded
-    if scenario.spec.is_trees:
-        recipe = canonical_json(recipe_with_rounds(scenario.recipe, rounds, scenario.settings.get("patience")))
+    if (form := form_of(scenario.spec.family)).has_rounds_in_recipe:
+        recipe = canonical_json(form.with_rounds(scenario.recipe, rounds, scenario.settings.get("patience")))
     members = []
     for index, share in enumerate(shares):
         progress("Local-only baselines", index, len(shares) + 1)

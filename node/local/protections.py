@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from node.app.formats.jobfile import JobFileError, read_proposal
+from node.learning.spec.families import Feature
 from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS, Scenario, job_of
 
@@ -28,8 +29,8 @@ class Protections:
 def protect(scenario: Scenario, options: Protections) -> Scenario:
     """Return the scenario with these options. Built-in scenarios default to `secure = "auto"`."""
     is_builtin = scenario.folder.parent == SCENARIOS
-    # The private settings would silently replace trees, which cannot be private, with another model.
-    if is_builtin and options.epsilon is not None and not scenario.spec.is_trees:
+    # The private settings would silently replace a model that cannot be private with another one.
+    if is_builtin and options.epsilon is not None and scenario.spec.family.supports(Feature.PRIVACY):
         scenario = _with_private_settings(scenario)
     settings = dict(scenario.settings)
     if options.epsilon is not None:

@@ -69,7 +69,8 @@ async def propose_and_approve(
     for note in proposal.notes if not proposal.aggregation.secure else ():
         screen.say(note)
     screen.say("Protections:")
-    for topic in ("secure", "robust", "privacy", *["learned"] * JobSpec.lenient(terms.recipe).is_trees):
+    disclosures = ("learned",) if JobSpec.lenient(terms.recipe).family.sums_histograms else ()
+    for topic in ("secure", "robust", "privacy", *disclosures):
         screen.note(TOPICS[topic], protections[topic])
     # Some members may be a block behind and not know the job yet.
     await cluster.until(

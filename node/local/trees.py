@@ -3,26 +3,27 @@
 from dataclasses import replace
 
 from node.app.jobs.draft_trees import PATIENCE
-from node.learning.spec.trees import NOT_FOR_TREES, TREES, Trees
+from node.learning.spec.families import TREES
+from node.learning.spec.trees import Trees
 from node.local.plan import Scenario
 from node.local.processes import ClusterError
 
 
 def with_trees(scenario: Scenario) -> Scenario:
     """Return the scenario with its columns, and the settings that a draft of trees has. Raises `ClusterError`."""
-    if scenario.spec.is_trees:
+    if scenario.spec.family is TREES:
         return scenario
     if not scenario.spec.has_columns:
         raise ClusterError(f"trees need a table, but the job of {scenario.name} has no columns; remove --model")
-    recipe = {name: value for name, value in scenario.recipe.items() if name not in (*NOT_FOR_TREES, "metric")}
+    recipe = {name: value for name, value in scenario.recipe.items() if name not in (*TREES.inapplicable, "metric")}
     recipe["columns"] = [_untransformed(column) for column in recipe["columns"]]
     recipe |= {
         "label": _untransformed(recipe["label"]),
-        "model": {"kind": TREES},
+        "model": {"kind": "trees"},
         "held_out": recipe.get("held_out") or True,
     }
     settings = scenario.settings | {"patience": PATIENCE}
-    return replace(scenario, recipe=recipe, rounds=Trees(kind=TREES).n_estimators, settings=settings)
+    return replace(scenario, recipe=recipe, rounds=Trees(kind="trees").n_estimators, settings=settings)
 
 
 def _untransformed(column: object) -> object:

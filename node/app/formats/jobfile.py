@@ -22,20 +22,18 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from node.app.formats import protection_tables as tables
-from node.app.formats import tree_job
 from node.app.formats.field_errors import explain_fields
+from node.app.formats.job_forms import form_of
 from node.app.formats.program_table import ProgramTable
 from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.output_links import require_no_output_link
 from node.base.types import OrgId, is_org_id
-from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings, Recipe, Training
-from node.learning.spec.recipe_checks import CLASSES_MIN
+from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings, Recipe
 from node.learning.spec.size import require_size
-from node.learning.spec.trees import NOT_FOR_TREES, TREES_NOT_PRIVATE, WORDS_MAX, Trees
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.privacy import UNITS_SINCE
@@ -155,10 +153,7 @@ class JobFile(StrictModel):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
-        if self.is_trees:
-            if self.privacy is not None:
-                raise ValueError(f"{TREES_NOT_PRIVATE}; remove [privacy], or choose another model")
-            tree_job.check_aggregation(self.aggregation)
+        self._check_features()
         listed = len(set(self.participants))
         if listed > PARTICIPANTS_MAX:
             raise ValueError(f"a job has at most {PARTICIPANTS_MAX} participants, not {listed}")
@@ -173,6 +168,33 @@ class JobFile(StrictModel):
             )
         return self
 
+    def _check_features(self) -> None:
+        family, table = self.family, self.aggregation
+        # A program's recipe is rejected when it is complete, which names the field.
+        if self.privacy is not None and not family.runs_program:
+            family.require(Feature.PRIVACY, ValueError)
+        for feature, is_used in (
+            (Feature.ROBUST_RULE, table.rule != "fedavg"),
+            (Feature.BITS, table.bits),
+            (Feature.MOMENTUM, table.momentum),
+            (Feature.MAX_UPDATE, table.max_update),
+        ):
+            if is_used:
+                family.require(feature, ValueError, rule=table.conflict)
+
+    def _check_participants(self, count: int) -> None:
+        for setting, value in (("minimum", self.minimum), ("start_with", self.start_with)):
+            if value not in (None, count):
+                self.family.require(Feature.DROPOUTS, ValueError, setting=setting, value=value, count=count)
+        if self.aggregation.declines_masks and count >= SECURE_MINIMUM:
+            self.family.require(Feature.UNMASKED, ValueError, count=SECURE_MINIMUM)
+        if self.family.is_exact and self.aggregation.secure is True and count < SECURE_MINIMUM:
+            sent = "histograms" if self.family.sums_histograms else "sums"
+            raise ValueError(
+                f"secure = true needs {SECURE_MINIMUM} participants, and the job has {count}; add participants, or "
+                f"remove it if they may see each other's {sent}"
+            )
+
     @classmethod
     def read(
         cls, file: Path, job: Mapping[str, Any] | None = None, warn: Warn | None = None, **overrides: Any
@@ -184,7 +206,7 @@ class JobFile(StrictModel):
         """
         assert overrides.keys() <= cls.model_fields.keys(), "only fields can be overridden"
         with _blaming(file):
-            job = read_job_file(file) if job is None else tree_job.with_top_level_rounds(job)
+            job = read_job_file(file) if job is None else _normalized(job)
         warn = warn or (lambda _warning: None)
         for name in sorted(job.keys() - cls.model_fields.keys()):
             warn(f"{file}: ignoring unknown field `{name}`; {_advice_for_unknown(name, job.get('recipe'))}")
@@ -196,14 +218,14 @@ class JobFile(StrictModel):
             raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
         if parsed.patience is not None and not JobSpec.from_json(parsed.recipe).holds_out:
             warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
-        if _has_own_loop(parsed.recipe) and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
+        if parsed.family.owns_loop and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
             warn(f"{file}: [recipe.training] has no effect, because the program has its own training loop; remove it")
         return parsed
 
     @property
-    def is_trees(self) -> bool:
-        """Whether the model is gradient-boosted trees."""
-        return tree_job.is_trees(self.recipe)
+    def family(self) -> Family:
+        """The family of the model."""
+        return family_of(self.recipe)
 
     @property
     def update_limit(self) -> float | None:
@@ -217,26 +239,29 @@ class JobFile(StrictModel):
 
         Programs are read from the folder of `file`. For trees, the terms' `rounds` are sums, not boosting rounds.
         """
-        recipe = with_program(file, self.recipe)
-        if self.is_trees:
-            # Reported here, because otherwise the user would first have to complete a table that cannot stay.
-            if "training" in recipe:
-                raise JobFileError(f"{file}: {NOT_FOR_TREES['training']}")
-            with _blaming(file):
-                recipe = tree_job.recipe_with_rounds(recipe, self.rounds, self.patience)
+        recipe, family, form = with_program(file, self.recipe), self.family, form_of(self.family)
+        # Reported here, because otherwise the user would first have to complete a table that cannot stay.
+        if "training" in recipe and "training" in family.inapplicable:
+            raise JobFileError(f"{file}: {family.inapplicable['training']}")
+        with _blaming(file):
+            recipe = form.with_rounds(recipe, self.rounds, self.patience)
         if self.privacy is not None:
             recipe = {**recipe, "privacy": {**self.privacy.model_dump(), "rounds": self.rounds}}
         spec, orgs = JobSpec.from_json(recipe), tuple(sorted(set(self.participants)))
         _ = spec.recipe
         if (problem := direction_problem(spec.selection)) is not None:
             raise JobFileError(f"{file}: the {problem}")
+        try:
+            rounds = form.ledger_rounds(spec.recipe, self.rounds)
+        except ValueError as error:
+            raise JobFileError(str(error)) from error
         count = len(orgs) or count
         return JobTerms(
             name=self.name,
             purpose=self.purpose,
             participants=orgs,
-            rounds=sums_of(spec.recipe) if self.is_trees else self.rounds,
-            minimum=count if self.is_trees else self.minimum or tables.default_minimum(Aggregation(), count),
+            rounds=rounds,
+            minimum=count if family.is_exact else self.minimum or tables.default_minimum(Aggregation(), count),
             recipe=spec.encoded,
             progress_deadline_ms=self.deadline_ms,
         )
@@ -245,9 +270,9 @@ class JobFile(StrictModel):
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
         terms = self.terms(file, count)
         count = len(terms.participants) or count
-        if self.is_trees:
-            with _blaming(file):
-                tree_job.check_participants(count, self.aggregation, self.minimum, self.start_with)
+        with _blaming(file):
+            self._check_participants(count)
+        if self.family.is_exact:
             return JobProposal(terms, exact_options(count))
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
@@ -271,8 +296,8 @@ class JobFile(StrictModel):
         # The smallest sufficient size: in a larger network, a robust rule's default needs a higher minimum.
         faulty, start_with = self.aggregation.max_byzantine or 0, self.start_with or 0
         count = min(max(tables.AUTO_PARTICIPANTS_MIN, self.minimum or 0, 3 * faulty + 1, start_with), PARTICIPANTS_MAX)
-        if self.is_trees:
-            count = self.minimum or start_with or SECURE_MINIMUM - tree_job.declines_masks(self.aggregation)
+        if self.family.is_exact:
+            count = self.minimum or start_with or SECURE_MINIMUM - self.aggregation.declines_masks
         # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
         is_undecided = not self.participants and self.minimum is None and start_with < count
         job = self.model_copy(update={"start_with": None}) if is_undecided else self
@@ -292,32 +317,8 @@ def _blaming(file: Path) -> Iterator[None]:
         raise JobFileError(f"{file}: {error}") from error
 
 
-def sums_of(recipe: Recipe, inherited: int = 0) -> int:
-    """The `rounds` on the ledger of a job that adds to `inherited` trees. Raises `JobFileError` if it is too large."""
-    # Imported lazily: they load NumPy.
-    from node.learning.spec.forest_codec import TREES_MAX
-    from node.learning.trees.boosting import length_bound, sums_max
-
-    assert isinstance(recipe.model, Trees), "only trees count sums"
-    per_round = len(recipe.classes) if len(recipe.classes) > CLASSES_MIN else 1
-    if (trees := inherited + per_round * recipe.model.n_estimators) > TREES_MAX:
-        raise JobFileError(f"the model could have {trees:,} trees, and the limit is {TREES_MAX:,}; lower `rounds`")
-    if (length := length_bound(recipe)) > WORDS_MAX:
-        raise JobFileError(
-            f"each sum of histograms could have {length:,} values, and the limit is {WORDS_MAX:,}; lower "
-            "`max_depth`, `max_bin` or `colsample_bytree`, or use fewer columns, categories or classes"
-        )
-    if (sums := sums_max(recipe)) > ROUNDS_MAX:
-        raise JobFileError(
-            f"the trees could need {sums:,} sums, and the limit is {ROUNDS_MAX:,}; lower `rounds` or `max_depth`, or "
-            "remove pipeline = false"
-        )
-    return sums
-
-
 def _advice_for_unknown(name: str, recipe: Any) -> str:
-    settings = ("recipe.model", Trees) if tree_job.is_trees(recipe) else ("recipe.training", Training)
-    for table, model in (("recipe", Recipe), settings):
+    for table, model in (("recipe", Recipe), form_of(family_of(recipe)).settings):
         if name in model.model_fields:
             return f"it belongs in [{table}]"
     (closest,) = get_close_matches(name, sorted(JobFile.model_fields), n=1, cutoff=0)
@@ -352,11 +353,10 @@ class JobProposal:
 
         recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
         require_size(declared_length(recipe), protocol)
-        if recipe.is_trees:
+        if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
-                raise JobFileError(
-                    f"trees need protocol version {EXACT_SINCE}; to adopt it, run: lepton network upgrade"
-                )
+                problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
+                raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
             exact = replace(
                 exact_options(self.terms.minimum), leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX
             )
@@ -422,7 +422,7 @@ def with_program(file: Path, recipe: Any) -> Any:
 
     Raises `JobFileError`.
     """
-    if _has_own_loop(recipe):
+    if family_of(recipe).owns_loop:
         recipe = {"seed": 0, "training": dict(UNUSED_TRAINING), **recipe}
     try:
         table = ProgramTable.of(recipe)
@@ -436,11 +436,8 @@ def with_program(file: Path, recipe: Any) -> Any:
         raise JobFileError(f"{file}: cannot read the program {table.file} or one of its files: {error}") from error
 
 
-def _has_own_loop(recipe: Any) -> bool:
-    match recipe:
-        case {"model": {"config": dict() as config}}:
-            return INITIAL_ARRAYS in config
-    return False
+def _normalized(job: Any) -> Any:
+    return form_of(family_of(job.get("recipe"))).normalize(job) if isinstance(job, Mapping) else job
 
 
 def read_job_file(file: Path) -> dict[str, Any]:
@@ -464,7 +461,7 @@ def read_job_file(file: Path) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise JobFileError(f"{file} is not valid {form}: {error}") from error
     with _blaming(file):
-        job = tree_job.with_top_level_rounds(job)
+        job = _normalized(job)
     missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
     if missing != []:
         what = "must have" if form == "TOML" else "must be a JSON object with"

@@ -85,6 +85,11 @@ class AggregationTable(StrictModel):
         return self.max_update or MAX_UPDATE
 
     @property
+    def declines_masks(self) -> bool:
+        """Whether the file says `secure = false`. An exact job is masked by default whenever that is possible."""
+        return self.secure is False and "secure" in self.model_fields_set
+
+    @property
     def conflict(self) -> str:
         """The setting that needs unmasked values, if any."""
         if self.rule != "fedavg":

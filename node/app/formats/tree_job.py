@@ -1,4 +1,4 @@
-"""What differs in the job file of gradient-boosted trees: where its rounds go, and the settings that cannot apply.
+"""What differs in the job file of gradient-boosted trees: where its rounds go, and XGBoost's names for settings.
 
 Users count boosting rounds, which the recipe holds. The ledger counts sums.
 """
@@ -7,9 +7,11 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import Any, Final
 
-from node.app.formats.protection_tables import AggregationTable
-from node.learning.spec.trees import ESTIMATORS_MAX, TREES, Trees
-from node.ledger.contracts.training.validation import SECURE_MINIMUM
+from node.learning.spec.families import ESTIMATORS_MAX
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.recipe_checks import CLASSES_MIN
+from node.learning.spec.trees import WORDS_MAX, Trees
+from node.ledger.contracts.training import ROUNDS_MAX
 
 _TOP_LEVEL_NAMES: Final = {"n_estimators": "rounds", "early_stopping_rounds": "patience"}
 _ALIASES: Final = {
@@ -45,18 +47,8 @@ _UNSUPPORTED: Final = (
 )
 
 
-def is_trees(recipe: Any) -> bool:
-    """Whether a job file's `recipe`, which may be any JSON, has trees as its model."""
-    match recipe:
-        case {"model": {"kind": str(kind)}}:
-            return kind == TREES
-    return False
-
-
-def with_top_level_rounds(job: Any) -> Any:
+def with_top_level_rounds(job: Mapping[str, Any]) -> Mapping[str, Any]:
     """Move `n_estimators` and `early_stopping_rounds` to `rounds` and `patience`. Raises `ValueError`."""
-    if not isinstance(job, Mapping) or not is_trees(job.get("recipe")):
-        return job
     job, model = dict(job), dict(job["recipe"]["model"])
     for setting, name in _TOP_LEVEL_NAMES.items():
         if (value := model.pop(setting, None)) is None:
@@ -94,43 +86,24 @@ def _explain_unknown(name: str) -> str:
     return f"trees have no setting {name[:64]!r}; {advice}"
 
 
-def check_aggregation(table: AggregationTable) -> None:
-    """Raise `ValueError` for a setting that only FedAvg has."""
-    if table.rule != "fedavg":
+def sums_of(recipe: Recipe, inherited: int = 0) -> int:
+    """The `rounds` on the ledger of a job that adds to `inherited` trees. Raises `ValueError` if it is too large."""
+    # Imported lazily: they load NumPy.
+    from node.learning.spec.forest_codec import TREES_MAX
+    from node.learning.trees.boosting import length_bound, sums_max
+
+    assert isinstance(recipe.model, Trees), "only trees count sums"
+    per_round = len(recipe.classes) if len(recipe.classes) > CLASSES_MIN else 1
+    if (trees := inherited + per_round * recipe.model.n_estimators) > TREES_MAX:
+        raise ValueError(f"the model could have {trees:,} trees, and the limit is {TREES_MAX:,}; lower `rounds`")
+    if (length := length_bound(recipe)) > WORDS_MAX:
         raise ValueError(
-            f"trees cannot use {table.conflict}: they grow from the exact sum of all members' histograms, and a robust "
-            "rule discards values; remove it, or choose another model"
+            f"each sum of histograms could have {length:,} values, and the limit is {WORDS_MAX:,}; lower "
+            "`max_depth`, `max_bin` or `colsample_bytree`, or use fewer columns, categories or classes"
         )
-    for name, reason in (
-        ("bits", "their sums must be exact"),
-        ("momentum", "they have no weights to average"),
-        ("max_update", "their histograms are never clipped"),
-    ):
-        if getattr(table, name):
-            raise ValueError(f"trees cannot use `{name}`, because {reason}; remove it from [aggregation]")
-
-
-def check_participants(count: int, table: AggregationTable, minimum: int | None, start_with: int | None) -> None:
-    """Raise `ValueError` unless the settings suit an exact job with `count` participants."""
-    for name, value in (("minimum", minimum), ("start_with", start_with)):
-        if value not in (None, count):
-            raise ValueError(
-                f"`{name}` is {value}, but trees need all {count} participants in every sum, because two sums that "
-                "differ by one member would reveal its histograms; remove it, and to train with fewer members, list "
-                "them in `participants`"
-            )
-    if declines_masks(table) and count >= SECURE_MINIMUM:
+    if (sums := sums_max(recipe)) > ROUNDS_MAX:
         raise ValueError(
-            f"trees cannot use secure = false: with {SECURE_MINIMUM} or more participants, histograms are always "
-            "masked, because they reveal single rows; remove it"
+            f"the trees could need {sums:,} sums, and the limit is {ROUNDS_MAX:,}; lower `rounds` or `max_depth`, or "
+            "remove pipeline = false"
         )
-    if table.secure is True and count < SECURE_MINIMUM:
-        raise ValueError(
-            f"secure = true needs {SECURE_MINIMUM} participants, and the job has {count}; add participants, or remove "
-            "it if they may see each other's histograms"
-        )
-
-
-def declines_masks(table: AggregationTable) -> bool:
-    """Whether the file says `secure = false`. For trees, the default is to mask whenever that is possible."""
-    return table.secure is False and "secure" in table.model_fields_set
+    return sums

@@ -6,15 +6,17 @@ from pathlib import Path
 from typing import Any
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import sums_of
+from node.app.formats.jobfile import JobFileError
+from node.app.formats.tree_job import sums_of
 from node.app.jobs.stored_model import require_job_model
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
+from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_forest, start_of
-from node.learning.spec.recipe import Program, Recipe, Start, canonical_json
-from node.learning.spec.trees import ESTIMATORS_MAX, Trees
+from node.learning.spec.recipe import Recipe, Start, canonical_json
+from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
@@ -56,7 +58,7 @@ def continued(
         progress_deadline_ms=job["deadline_ms"],
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )
-    if recipe.is_trees:
+    if not recipe.family.has_tensors:
         return _with_more_trees(terms, recipe.model_copy(update={"start": start}), file, rounds, warn)
     # The new job has the same guarantee, spread over its own rounds.
     privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": terms.rounds})
@@ -83,7 +85,10 @@ def _with_more_trees(
         warn(f"The new job's histograms are not masked, because that needs {SECURE_MINIMUM} participants.")
     model = recipe.model.model_copy(update={"n_estimators": rounds or recipe.model.n_estimators})
     recipe = recipe.model_copy(update={"model": model})
-    sums = sums_of(recipe, len(forest.trees))
+    try:
+        sums = sums_of(recipe, len(forest.trees))
+    except ValueError as error:
+        raise JobFileError(str(error)) from error
     return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
 
 
@@ -106,7 +111,7 @@ def participants_after(previous: Sequence[str], added: Sequence[str], removed: S
 
 def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:
     """The `start` entry of a recipe that continues `recipe` from the model of `model_round`."""
-    if not isinstance(recipe.model, Program) and recipe.training.learning_rate_decay == 1:
+    if not recipe.family.runs_program and recipe.training.learning_rate_decay == 1:
         # The extra fields only matter to a schedule or a program. Omitting them lets older releases take part.
         return Start(sha256=model.sha256, values=model.values)
     if recipe.start is None:

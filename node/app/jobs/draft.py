@@ -29,17 +29,17 @@ from node.app.jobs.draft_columns import (
     without_unsafe_text,
 )
 from node.app.jobs.draft_leakage import with_leakage_warnings
-from node.app.jobs.draft_settings import choose_settings
+from node.app.jobs.draft_settings import Problem
 from node.app.jobs.draft_text import job_text
-from node.app.jobs.draft_trees import tree_inputs, tree_settings
+from node.app.jobs.drafters import drafter_for
 from node.base.errors import ExplainedError
 from node.base.text import unsafe_character
 from node.learning.data.parsing import select_rows, survival_labels
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import joined
 from node.learning.spec.columns import Survival
+from node.learning.spec.families import TABULAR, Family, Feature
 from node.learning.spec.recipe_checks import SURVIVAL_NOT_PRIVATE
-from node.learning.spec.trees import TREES_NOT_PRIVATE, TREES_NOT_SURVIVAL
 from node.ledger.contracts.schemas import SchemaColumn
 from node.ml.ports import LearnerError
 from node.tables import (
@@ -86,7 +86,7 @@ class JobDraft:
     """The column to predict; `boolean` for a column of 0 and 1."""
     event: str | None = None
     """The event column of a survival job, whose `label` is the time."""
-    is_trees: bool = False
+    family: Family = TABULAR
     read_as: tuple[str, ...] = ()
     """The hints that are not part of the job, so that checks and approvals of the same file need them again."""
     persons: PersonColumn | None = None
@@ -124,33 +124,23 @@ class JobDraft:
     @property
     def suits_trees(self) -> bool:
         """Whether trees would probably be more accurate than the drafted model."""
-        return not self.is_trees and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
+        return self.family is TABULAR and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
         label, inputs = self.label, self.inputs
-        if self.is_trees:
-            require_trees_apply(epsilon=epsilon)
+        require_options(self.family, epsilon=epsilon)
         if epsilon is not None:
             if self.event is not None:
                 raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
             label, inputs = with_range(label), tuple(map(with_range, self.private_inputs))
         taken = [column for column in inputs if column.is_taken]
-        if self.is_trees:
-            settings = tree_settings(label)
-        else:
-            settings = choose_settings(
-                label,
-                taken,
-                self.rows,
-                is_survival=self.event is not None,
-                is_private=epsilon is not None,
-                persons=self.persons.persons if self.persons else None,
-            )
+        persons = self.persons.persons if self.persons else None
+        problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons)
         return job_text(
             label,
             inputs,
-            settings,
+            drafter_for(self.family).settings(problem),
             event=self.event,
             source=source,
             out=out,
@@ -162,12 +152,12 @@ class JobDraft:
         )
 
 
-def require_trees_apply(*, event: str | None = None, epsilon: float | None = None) -> None:
-    """Raise `JobDraftError` for an option that trees cannot have."""
-    if event is not None:
-        raise JobDraftError(f"{TREES_NOT_SURVIVAL}; draft the job without --model trees or without --event")
-    if epsilon is not None:
-        raise JobDraftError(f"{TREES_NOT_PRIVATE}; draft the job without --model trees or without --epsilon")
+def require_options(family: Family, *, event: str | None = None, epsilon: float | None = None) -> None:
+    """Raise `JobDraftError` for an option that the family does not support."""
+    for feature, option, value in ((Feature.SURVIVAL, "--event", event), (Feature.PRIVACY, "--epsilon", epsilon)):
+        if value is not None:
+            advice = f"draft the job without --model {family.name} or without {option}"
+            family.require(feature, JobDraftError, advice=advice)
 
 
 def draft_from_rows(
@@ -175,13 +165,12 @@ def draft_from_rows(
     label: str,
     *,
     event: str | None = None,
-    is_trees: bool = False,
+    family: Family = TABULAR,
     read_as: Sequence[str] = (),
     progress: Callable[[int], None] = lambda _bytes: None,
 ) -> JobDraft:
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
-    if is_trees:
-        require_trees_apply(event=event)
+    require_options(family, event=event)
     source, choice = file_source(path), parse_read_as(read_as)
     rows = open_rows(source, read_as=choice)
     label = _column_named(path.name, label, rows.names)
@@ -208,7 +197,10 @@ def draft_from_rows(
         read_as = (*read_as, *code_hints([f"{code.column}={code.value}" for code in target_codes]))
     features = {name: column for name, column in seen.items() if name not in (label, event)}
     persons = person_column_in(table.select(list(features)))
-    inputs = _inputs(features, table, codes, persons, is_survival=event is not None, is_trees=is_trees)
+    drafter = drafter_for(family)
+    inputs = _inputs(
+        features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
+    )
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     named = [column.name for column in inputs if column.kind == "categorical"]
     texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
@@ -223,9 +215,10 @@ def draft_from_rows(
         *date_notes,
         *warnings,
     )
-    kept = within_column_limit(inputs)
-    kept = tree_inputs(kept) if is_trees else kept
-    return JobDraft(kept, notes, table.num_rows, predicted, event, is_trees, tuple(read_as), persons)
+    kept = drafter.inputs(within_column_limit(inputs))
+    if not family.supports(Feature.TRANSFORM):
+        kept = tuple(replace(column, transform="") for column in kept)
+    return JobDraft(kept, notes, table.num_rows, predicted, event, family, tuple(read_as), persons)
 
 
 def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:
@@ -251,7 +244,7 @@ def _labelled(
         cause = f"; {describe_codes(codes)}" if codes else ""
         raise JobDraftError(f"cannot use {subject} as the label: all values are missing{cause}")
     note = f"training will exclude {len(kept) - kept.sum():,} of {len(kept):,} rows, in which {subject} is missing"
-    return *select_rows(table, numbers, kept), [note] * (not kept.all())
+    return *select_rows(table, numbers, kept), [] if kept.all() else [note]
 
 
 def _inputs(
@@ -261,14 +254,16 @@ def _inputs(
     persons: PersonColumn | None,
     *,
     is_survival: bool,
-    is_trees: bool,
+    splits_values: bool,
 ) -> list[Input]:
     inputs = []
     for name, column in columns.items():
         # Standardizing a rare flag weakens the weight decay on it, and a Cox model with few events then overfits.
         # But a boolean column has no `missing` list.
         keeps_flags = is_survival and not codes[name]
-        entry = from_cells(column, plain(table[name].combine_chunks()), keeps_flags=keeps_flags, is_trees=is_trees)
+        entry = from_cells(
+            column, plain(table[name].combine_chunks()), keeps_flags=keeps_flags, splits_values=splits_values
+        )
         if codes[name] and not column.values:
             listed = ", ".join(str(code.value) for code in codes[name])
             entry = replace(entry, why_not=f"it has nothing but suspected missing-value codes ({listed})")
@@ -282,11 +277,10 @@ def _inputs(
 
 
 def draft_from_schema(
-    schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None, *, is_trees: bool = False
+    schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None, *, family: Family = TABULAR
 ) -> JobDraft:
     """Draft a job from a schema. Raises `JobDraftError`."""
-    if is_trees:
-        require_trees_apply(event=event)
+    require_options(family, event=event)
     label = _column_named(schema, label, [column.name for column in columns])
     event = _event_named(schema, event, label, [column.name for column in columns])
     targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
@@ -295,7 +289,7 @@ def draft_from_schema(
     if event is not None and targets[event].kind == "categorical":
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
-    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, is_trees)
+    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family)
 
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:

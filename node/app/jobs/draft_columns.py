@@ -66,8 +66,11 @@ class Input:
         return not self.why_not
 
 
-def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, is_trees: bool = False) -> Input:
-    """The entry for a feature column, inferred from its values. With `keeps_flags`, 0 and 1 are boolean."""
+def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, splits_values: bool = False) -> Input:
+    """The entry for a feature column, inferred from its values. With `keeps_flags`, 0 and 1 are boolean.
+
+    `splits_values` is that of the model's `Drafter`.
+    """
     if not column.values:
         return Input(column.name, why_not="all values are missing")
     distinct = pc.count_distinct(cells).as_py()
@@ -75,7 +78,7 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, is
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
         return replace(entry, why_not=identifier_reason(column.name, evidence, repeats=distinct < column.values))
-    entry = _feature(column, cells, distinct, keeps_flags, is_trees)
+    entry = _feature(column, cells, distinct, keeps_flags, splits_values)
     return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
 
 
@@ -85,9 +88,9 @@ def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
     return f"probably an identifier ({evidence}){advice}"
 
 
-def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, is_trees: bool) -> Input:
+def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, splits_values: bool) -> Input:
     """Like `by_type`, but an integer may be a code, a count or an amount."""
-    texts_max = column.values if is_trees else TEXTS_MAX
+    texts_max = column.values if splits_values else TEXTS_MAX
     entry = by_type(column, cells, texts_max)
     if column.type != "integer":
         return entry
@@ -100,7 +103,7 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, 
     if entry.kind == "categorical":
         if is_named_as_count(column.name):
             return _remarked(_numeric(column, cells), "numeric, because its name suggests a count")
-        if is_trees:
+        if splits_values:
             # As a category, a rare count would be treated as missing.
             return _remarked(_numeric(column, cells), "single digits; trees can split them even if they are codes")
         return _remarked(entry, "a few single digits, so probably codes; if it is a count, make it numeric")

@@ -43,27 +43,33 @@ class Settings:
     """The TOML line for early stopping, or empty."""
     sections: str
     """The TOML of `[recipe.model]` and `[recipe.training]`."""
-    is_trees: bool = False
+    protections: str | None = None
+    """The comment that replaces `[aggregation]` and `[privacy]`, for a model that has neither."""
 
 
-def choose_settings(
-    label: Input,
-    inputs: Sequence[Input],
-    rows: int | None,
-    *,
-    is_survival: bool,
-    is_private: bool,
-    persons: int | None = None,
-) -> Settings:
-    """The settings for predicting `label` from the included `inputs`. `rows` is None for a schema.
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """What a drafted job predicts, and from how much data."""
 
-    `persons` is their number, if they have several rows each.
-    """
-    task = "regression" if label.kind == "numeric" else "classification"
-    if is_private:
+    label: Input
+    inputs: Sequence[Input]
+    """The included columns."""
+    rows: int | None
+    """None for a schema."""
+    is_survival: bool
+    is_private: bool
+    persons: int | None = None
+    """Their number, if they have several rows each."""
+
+
+def choose_settings(problem: Problem) -> Settings:
+    """The settings of a linear model or an MLP."""
+    inputs, rows, persons = problem.inputs, problem.rows, problem.persons
+    task = "regression" if problem.label.kind == "numeric" else "classification"
+    if problem.is_private:
         factor = min((factor for limit, factor in FEW_PERSONS.items() if persons and persons < limit), default=1)
         return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=_rounded(PRIVATE_RATE[task] * factor)))
-    if is_survival:
+    if problem.is_survival:
         return Settings(20, templates.PATIENCE, templates.COX)
     if rows is None or rows <= LINEAR_ROWS_MAX[task]:
         return Settings(20, templates.PATIENCE, templates.LOGISTIC.format(rate=_linear_rate(task, len(inputs))))

@@ -35,6 +35,10 @@ secure = "auto"    # members see only the sum of the updates; "auto" means with 
 
 PATIENCE = "patience = 10    # early stopping: end after this many rounds without improvement\n"
 
+DEFAULT_MODEL = """\
+[recipe.model]
+kind = "{kind}"
+"""
 LOGISTIC = """\
 [recipe.model]
 kind = "logistic"    # suits small data sets. With thousands of rows per member, try kind = "mlp", hidden = [32, 16]

@@ -38,7 +38,7 @@ def job_text(
         purpose=quoted(purpose),
         rounds=settings.rounds,
         patience=settings.patience,
-        protections=templates.TREE_PROTECTIONS if settings.is_trees else templates.AGGREGATION + privacy,
+        protections=settings.protections or templates.AGGREGATION + privacy,
         label=_label_lines(label, event),
         settings=settings.sections,
     )
@@ -71,7 +71,8 @@ def _label_lines(label: Input, event: str | None) -> str:
         lines = [f"label = {quoted(label.name)}    # the column to predict (0 or 1)"]
     else:
         fields = _lines(replace(label, rare=(), open=False, transform="", remarks=()))[1:]
-        fields += [f"transform = {quoted(label.transform)}"] * bool(label.transform)
+        if label.transform:
+            fields.append(f"transform = {quoted(label.transform)}")
         lines = [f"label = {{ {', '.join(fields)} }}    # the column to predict"]
     if label.rare:
         lines.append(f"# rare classes (fewer than {RARE_ROWS} rows): {', '.join(map(quoted, label.rare))}")

@@ -1,4 +1,4 @@
-"""Adapts a draft to gradient-boosted trees, which need no transforms and accept many categories."""
+"""Adapts a draft to gradient-boosted trees, which accept many categories."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,7 +9,7 @@ from node.app.jobs import draft_templates as templates
 from node.app.jobs.draft_columns import Input
 from node.app.jobs.draft_settings import Settings
 from node.learning.spec.recipe import canonical_json
-from node.learning.spec.trees import TREES, Trees
+from node.learning.spec.trees import Trees
 from node.learning.trees.layout import CATEGORIES_MAX
 
 PATIENCE: Final = 40
@@ -23,20 +23,21 @@ RARE_NAMED_MAX: Final = 10
 
 def tree_settings(label: Input) -> Settings:
     """The default settings, with those that are worth tuning written out."""
-    defaults, weights = Trees(kind=TREES), ""
+    defaults, weights = Trees(kind="trees"), ""
     if label.kind == "boolean":
         weights = templates.POSITIVE_WEIGHT
     elif label.kind == "categorical":
         weights = templates.CLASS_WEIGHTS.format(name=quoted((*label.categories, *label.rare)[-1]))
     sections = templates.TREES.format_map(defaults.model_dump()) + weights
-    return Settings(defaults.n_estimators, templates.TREE_PATIENCE.format(rounds=PATIENCE), sections, is_trees=True)
+    patience = templates.TREE_PATIENCE.format(rounds=PATIENCE)
+    return Settings(defaults.n_estimators, patience, sections, templates.TREE_PROTECTIONS)
 
 
 def tree_inputs(inputs: Sequence[Input]) -> tuple[Input, ...]:
-    """The columns without transforms, and with as many common categories as trees and a recipe can hold."""
+    """The columns with as many common categories as trees and a recipe can hold."""
     limit = CATEGORIES_MAX
     while True:
-        columns = tuple(_most_common(replace(column, transform=""), limit) for column in inputs)
+        columns = tuple(_most_common(column, limit) for column in inputs)
         size = len(canonical_json([column.categories for column in columns if column.is_taken]))
         if size <= LISTED_BYTES_MAX or limit <= LISTED_MIN:
             return columns

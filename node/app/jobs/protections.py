@@ -109,7 +109,7 @@ class Protection:
 def privacy_as_json(job: JobView) -> shapes.Privacy | None:
     """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
     spec = JobSpec.lenient(job.terms.recipe)
-    privacy = None if spec.is_trees else spec.privacy
+    privacy = None if spec.family.is_exact else spec.privacy
     if privacy is None or privacy.rounds < job.terms.rounds:
         return None
     if (privacy.cost, privacy.unit) != (job.privacy_cost, job.privacy_unit):
@@ -120,7 +120,7 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     spec = JobSpec.from_json(job["recipe"])
-    if spec.is_trees:
+    if spec.family.sums_histograms:
         return _describe_trees(job, spec)
     lines = [_secure(job), _robust(job), _private(job, spec)]
     if spec.is_reproducible and spec.claims_program and not job["privacy"]:
@@ -138,8 +138,12 @@ def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
     secure = SINGLE_PARTICIPANT if count == 1 else TREES_MASKED if is_masked else TREES_UNMASKED
     claims_privacy = job["privacy_cost"] is not None or spec.claims_privacy
     learned = [LEARN_ROWS, LEARN_HISTOGRAMS, LEARN_TREES]
-    learned += [LEARN_CATEGORIES] * (spec.has_open_columns and not spec.claims_start)
-    learned += [LEARN_SPLIT] * (spec.split_column is not None) + [LEARN_TREE_WEIGHT] * (spec.weight_column is not None)
+    if spec.has_open_columns and not spec.claims_start:
+        learned.append(LEARN_CATEGORIES)
+    if spec.split_column is not None:
+        learned.append(LEARN_SPLIT)
+    if spec.weight_column is not None:
+        learned.append(LEARN_TREE_WEIGHT)
     values = {"count": count, "colluders": count - 1, "rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX}
     lines = {
         "secure": [secure],
@@ -204,10 +208,13 @@ def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
         public = [LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS]
         models, updates = LEARN_MODELS_AND_STATISTICS if spec.has_columns else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
-    adds_categories = spec.has_open_columns and not spec.claims_start
-    sentences = [*public, models, *[LEARN_CATEGORIES] * adds_categories, *[updates] * (not hides_updates)]
+    sentences = [*public, models]
+    if spec.has_open_columns and not spec.claims_start:
+        sentences.append(LEARN_CATEGORIES)
+    if not hides_updates:
+        sentences.append(updates)
     columns = {} if job["privacy"] else {"split": spec.split_column, "weight": spec.weight_column}
     named = {use: name for use, name in columns.items() if name is not None}
-    sentences += [*[LEARN_SPLIT] * ("split" in named), *[LEARN_WEIGHT] * ("weight" in named)]
+    sentences += [sentence for use, sentence in (("split", LEARN_SPLIT), ("weight", LEARN_WEIGHT)) if use in named]
     values = {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX, **named}
     return Protection("learned", tuple(sentences), values)

@@ -19,8 +19,8 @@ from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 from node.app.common.units import duration_ms, size_mb
 from node.app.folder.settings import Folder, read_settings
 from node.app.formats.checks.compute import task_problems
+from node.app.formats.job_forms import form_of
 from node.app.formats.jobfile import read_job_file
-from node.app.formats.tree_job import is_trees
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
@@ -39,6 +39,7 @@ from node.engine.tasks.documents import (
     DocumentError,
     read_inputs,
 )
+from node.learning.spec.families import family_of
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ITEMS_MAX
@@ -46,10 +47,6 @@ from node.programs.bundle import BundleError, pack, read_program, read_text
 from node.tables import file_source, open_rows, open_writer
 
 ROWS = "rows:"
-TREE_SEARCH: dict[str, JsonValue] = {
-    "model.learning_rate": {"least": 0.03, "most": 0.3, "log": True},
-    "model.max_depth": {"least": 3, "most": 8},
-}
 
 
 class TaskFileError(ExplainedError):
@@ -128,7 +125,7 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
     except BundleError as error:
         raise TaskFileError(f"{path}: {error}") from error
     if task_file.program == "search":
-        task_file = _with_tree_search(path, task_file, files)
+        task_file = _with_default_search(path, task_file, files)
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
@@ -182,14 +179,17 @@ def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
 
 
-def _with_tree_search(path: Path, task_file: TaskFile, files: list[Path]) -> TaskFile:
-    """Give a search for trees its own default, because the program's is a field of `training`, which they lack."""
+def _with_default_search(path: Path, task_file: TaskFile, files: list[Path]) -> TaskFile:
+    """Give a family without `training` its own default search, because the program's is a field of that table."""
     jobs = [file for file in files if file.suffix.lower() in (".toml", ".json") and file.name != RESULTS]
-    if len(jobs) != 1 or not is_trees(read_job_file(jobs[0])["recipe"]):
+    family = family_of(read_job_file(jobs[0])["recipe"] if len(jobs) == 1 else None)
+    if not (default := form_of(family).default_search):
         return task_file
-    config = {"search": TREE_SEARCH, **task_file.config}
+    config = {"search": dict(default), **task_file.config}
     if isinstance(ranges := config["search"], dict) and any(name.startswith("training.") for name in ranges):
-        raise TaskFileError(f'{path}: trees have no `training` fields; search settings such as "model.max_depth"')
+        raise TaskFileError(
+            f'{path}: {family.name} have no `training` fields; search settings such as "model.max_depth"'
+        )
     return task_file.model_copy(update={"config": config})
 
 

@@ -16,6 +16,8 @@ from node.ml.ports import LearnerError
 
 FEDAVG: Final = "fedavg"
 """The algorithm of a recipe that names none."""
+ESTIMATORS_MAX: Final = 10_000
+"""The most boosting rounds in a job."""
 WEIGHT_MIN: Final = 1e-30
 WEIGHT_MAX: Final = 1e20
 """The range of sample weights in trees. Within it, the weighted squared errors of any labels fit an exact sum."""
@@ -29,7 +31,7 @@ class Feature(Enum):
     PRIVACY = auto()
     """Differential privacy."""
     PRIVACY_BUDGET = auto()
-    """Training on a data set that has a privacy budget, if the job's terms are then checked against it."""
+    """Having a job's terms checked against a data set's privacy budget, rather than refused outright."""
     SURVIVAL = auto()
     """A survival label."""
     TRANSFORM = auto()
@@ -112,6 +114,8 @@ class Family:
     """Whether a member leaves out a class with so few rows that an update could reveal them."""
     weight_range: tuple[float, float] | None = None
     """The sample weights that it accepts; None for all positive ones."""
+    tuning_limits: tuple[int, float] | None = None
+    """The most rounds and the highest learning rate of fine-tuning, if they are lower than usual."""
     inapplicable: Mapping[str, str] = field(default_factory=dict)
     """The fields that its recipes don't have, and why."""
     exports: frozenset[Feature] = frozenset()
@@ -193,6 +197,7 @@ TREES: Final = Family(
     sums_histograms=True,
     excludes_rare_classes=False,
     weight_range=(WEIGHT_MIN, WEIGHT_MAX),
+    tuning_limits=(ESTIMATORS_MAX, 1),
     inapplicable={
         "clip": "trees don't standardize their inputs, so there is nothing to clip; remove it",
         "training": "trees have no local training; remove [recipe.training], and put `learning_rate`, `class_weights` "
@@ -250,6 +255,8 @@ TREES: Final = Family(
 )
 
 FAMILIES: Final = {family.name: family for family in (TABULAR, PROGRAM, FLOWER, SCRIPT, TREES)}
+DRAFTABLE: Final = {name: one for name, one in FAMILIES.items() if one is not TABULAR and not one.runs_program}
+"""The families that `lepton job new --model` can draft from a table instead of `TABULAR`."""
 
 
 def family_of(recipe: Any) -> Family:

@@ -4,11 +4,10 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
-from node.learning.spec import families
+from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.fields import Shapes, StrictModel, Text
 
 DEPTH_MAX: Final = 10
-ESTIMATORS_MAX: Final = 10_000
 WORDS_MAX: Final = 1 << 24
 """The most words in a sum. Every participant holds several copies of them."""
 
@@ -58,6 +57,3 @@ class Trees(StrictModel):
 
 
 TREES: Final = "trees"
-NOT_FOR_TREES: Final = families.TREES.inapplicable
-TREES_NOT_PRIVATE: Final = families.TREES.unsupported[families.Feature.PRIVACY].cause
-TREES_NOT_SURVIVAL: Final = families.TREES.unsupported[families.Feature.SURVIVAL].cause

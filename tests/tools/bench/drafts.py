@@ -26,6 +26,7 @@ from node.learning.data.codes import suspected_codes
 from node.learning.data.split import write_table
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.predict import judge
+from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
 from node.local.command import root_of
 from node.local.plan import Share, member_names, partition_rows, read_scenario
@@ -123,7 +124,7 @@ async def _run(options: argparse.Namespace) -> int:
 async def _measure(root: Path, split: Split, options: argparse.Namespace) -> str:
     seeds = options.seeds
     largest = max(split.members.values(), key=lambda path: read_table(path).num_rows)
-    draft = draft_from_rows(largest, split.label, is_trees=options.model == "trees")
+    draft = draft_from_rows(largest, split.label, family=TREES if options.model == "trees" else TABULAR)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
     recipe = JobSpec.parse(json.dumps(job["recipe"]).encode()).recipe

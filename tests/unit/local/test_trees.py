@@ -8,6 +8,7 @@ from rich.console import Console
 
 from node.app.formats.jobfile import JobFileError
 from node.learning.evaluation.baseline import train_baseline
+from node.learning.spec.families import TREES
 from node.local.comparison import measure
 from node.local.plan import Share, read_scenario
 from node.local.processes import ClusterError
@@ -22,7 +23,7 @@ def test_every_built_in_table_can_train_trees(name):
 
     check(scenario, 4, scenario.rounds)
 
-    assert scenario.spec.is_trees
+    assert scenario.spec.family is TREES
 
 
 def test_a_scenario_without_columns_cannot_train_trees():

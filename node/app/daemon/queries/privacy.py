@@ -10,6 +10,7 @@ from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
 from node.ledger.contracts import access, privacy, sharing, training
@@ -79,11 +80,12 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
     unit = privacy.unit_of(state, data)
     table = "a [privacy] table" if unit is None else f"[privacy] unit = {json.dumps(unit, ensure_ascii=False)}"
-    if JobSpec.lenient(job.terms.recipe).is_trees:
-        raise OperatorRefusal(
-            f"{data} has a privacy budget, but trees cannot be trained with differential privacy. "
-            f"{_propose_again(job, org, f'another model and {table}')}"
-        )
+    JobSpec.lenient(job.terms.recipe).family.require(
+        Feature.PRIVACY_BUDGET,
+        lambda reason: OperatorRefusal(
+            f"{data} has a privacy budget, but {reason}. {_propose_again(job, org, f'another model and {table}')}"
+        ),
+    )
     if cost is None:
         raise OperatorRefusal(
             f"{data} has a privacy budget, but the job does not use differential privacy; "

@@ -19,6 +19,7 @@ from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Digest, Genesis
 from node.learning.spec.approval import has_recipe
+from node.learning.spec.families import family_of
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit
@@ -99,7 +100,7 @@ def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobReco
     """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
     proposed = View(ledger, training.CONTRACT).load(Proposed, state_keys.proposed_key(job))
     recipe = {} if proposed is None else recipe_in(proposed)
-    if trees.is_trees(recipe):
+    if family_of(recipe).is_exact:
         return read_exact_job(ledger, job)
     return read_job_with_unit(ledger, job) if version >= UNIT_FORMAT and claims_unit(recipe) else read_job(ledger, job)
 
@@ -120,7 +121,7 @@ def write_card(
     record = read_record(state, job)
     excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job))
     embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
-    if trees.is_trees(recipe_of(record)):
+    if not family_of(recipe_of(record)).has_tensors:
         summary = b"" if model is None else _summary_of(_check_model(model, record)).model_dump_json().encode()
         embedded = EmbeddedTrees(job, excerpt, embedded.own_results, summary)
     elif training.is_exact(View(state, training.CONTRACT), job):
@@ -211,7 +212,7 @@ def _render(
         own = read_own_results(embedded.own_results, record) if embedded.own_results else None
     except ValueError as error:
         raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
-    has_unit, has_trees = record.privacy_unit is not None, trees.is_trees(recipe_of(record))
+    has_unit, has_trees = record.privacy_unit is not None, not family_of(recipe_of(record)).has_tensors
     if has_trees != isinstance(embedded, EmbeddedTrees) or (version == UNIT_FORMAT and not has_unit):
         raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
     if isinstance(embedded, EmbeddedTrees):

@@ -23,11 +23,6 @@ _MEANING: Final = (
 )
 
 
-def is_trees(recipe: Mapping[str, Any]) -> bool:
-    """Whether a recipe's model is gradient-boosted trees."""
-    return terms.as_object(recipe.get("model")).get("kind") == "trees"
-
-
 def column_names(recipe: Mapping[str, Any]) -> list[str]:
     """The names of the input columns."""
     columns = recipe.get("columns")
@@ -101,7 +96,8 @@ def _protections(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     named = {"split": split.get("latest") if isinstance(split, dict) else split, "weight": recipe.get("weight")}
     is_open = isinstance(columns, list) and any(terms.as_object(column).get("open") for column in columns)
     learned = [disclosures.LEARN_ROWS, disclosures.LEARN_HISTOGRAMS, disclosures.LEARN_TREES]
-    learned += [disclosures.LEARN_CATEGORIES] * (is_open and recipe.get("start") is None)
+    if is_open and recipe.get("start") is None:
+        learned.append(disclosures.LEARN_CATEGORIES)
     values = {"count": count, "colluders": count - 1, "rows": 5, "categories": 64}
     parts = [join(sentence.format_map(values)) for sentence in learned]
     for use, sentence in (("split", disclosures.LEARN_SPLIT), ("weight", disclosures.LEARN_TREE_WEIGHT)):

@@ -4,11 +4,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.app.formats import tree_job
+from node.app.formats.job_forms import form_of
 from node.app.formats.jobfile import read_job_file
 from node.app.formats.program_table import source_fields
 from node.base.errors import ExplainedError
 from node.base.table_formats import TABLE_KINDS
+from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import Evaluation
 from node.programs.extra_files import digest_of
@@ -69,12 +70,12 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
         recipe["model"] = _with_permitted_source(model, config["files"])
     require_no_program(recipe)
     rounds = int(config.get("rounds", described["rounds"]))
-    if tree_job.is_trees(recipe):
+    if (form := form_of(family_of(recipe))).has_rounds_in_recipe:
         patience = described.get("patience")
         if patience is not None and type(patience) is not int:
             raise InputError(f"{file.name}: `patience` must be an integer.")
         try:
-            recipe = tree_job.recipe_with_rounds(recipe, rounds, patience)
+            recipe = form.with_rounds(recipe, rounds, patience)
         except ValueError as error:
             raise InputError(f"{file.name}: {error}.") from error
     return recipe, rounds

@@ -10,13 +10,14 @@ from node.app.folder.settings import Folder
 from node.app.jobs.continuation import ContinuationError, continued, participants_after
 from node.learning.data.examples import read_rows
 from node.learning.data.features import training_data
-from node.learning.evaluation.baseline import train_baseline, train_rounds
+from node.learning.evaluation.baseline import train_baseline
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
+from node.learning.training.local import train_rounds
 from node.learning.trees.boosting import sums_max
 from node.ml.ports import LearnerError
 

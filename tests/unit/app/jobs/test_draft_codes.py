@@ -13,6 +13,7 @@ from node.cli.main import lepton
 from node.learning.data.codes import suspected_codes
 from node.learning.data.rows import MISSING
 from node.learning.data.table import read_rows
+from node.learning.spec.families import TREES
 from node.learning.spec.job import JobSpec
 
 AT = np.arange(300)
@@ -38,7 +39,7 @@ def recipe_of(draft):
     return JobSpec.parse(json.dumps(toml_of(draft)["recipe"]).encode()).recipe
 
 
-@pytest.mark.parametrize("options", [{}, {"is_trees": True}, {"event": "died"}])
+@pytest.mark.parametrize("options", [{}, {"family": TREES}, {"event": "died"}])
 def test_every_model_declares_all_codes(tmp_path, options):
     columns = {"age": coded(AGES, 998, 999), "pain": coded(1 + AT % 5, -7, -8, -9), "smoker": coded(AT // 7 % 2, 9)}
     path = table(tmp_path, **columns, days=1 + AT * 11 % 400, died=AT % 2)

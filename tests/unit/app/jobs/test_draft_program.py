@@ -34,7 +34,7 @@ def test_files_and_folders_are_shared_under_their_own_names(folder):
 
     recipe = draft(folder, "weights.pt", "bert", "out/local.txt")
 
-    assert recipe.has_own_loop
+    assert recipe.family.owns_loop
     assert recipe.model.config["arguments"] == ("-é",)
     assert recipe.model.shared.keys() == {"job-initial.safetensors", "weights.pt", "bert/config.json", "local.txt"}
 

@@ -7,6 +7,7 @@ import pytest
 
 from node.app.formats.jobfile import JobFile, read_toml
 from node.app.jobs.draft import JobDraftError, draft_from_rows, draft_from_schema
+from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -40,7 +41,7 @@ def test_a_tree_draft_has_no_transforms_declares_codes_and_drops_ids(tmp_path):
     )
     default = recipe_of(text_of(draft_from_rows(path, "ill"))).columns
 
-    text = text_of(draft_from_rows(path, "ill", is_trees=True))
+    text = text_of(draft_from_rows(path, "ill", family=TREES))
 
     recipe = recipe_of(text)
     income, level, seen, ward = recipe.columns
@@ -55,7 +56,7 @@ def test_a_tree_draft_has_no_transforms_declares_codes_and_drops_ids(tmp_path):
 def test_single_digits_are_numeric_so_that_rare_counts_keep_their_order(tmp_path):
     path = table(tmp_path, babies=[at % 3 for at in range(119)] + [7], ill=[0, 1] * 60)
 
-    kinds = [recipe_of(text_of(draft_from_rows(path, "ill", is_trees=it))).columns[0].kind for it in (False, True)]
+    kinds = [recipe_of(text_of(draft_from_rows(path, "ill", family=it))).columns[0].kind for it in (TABULAR, TREES)]
 
     assert kinds == ["categorical", "numeric"]
 
@@ -66,7 +67,7 @@ def test_single_digits_are_numeric_so_that_rare_counts_keep_their_order(tmp_path
 def test_the_commented_weights_are_valid(tmp_path, labels, setting):
     path = table(tmp_path, age=[at % 41 for at in range(120)], ill=list(labels) * (120 // len(labels)))
 
-    text = text_of(draft_from_rows(path, "ill", is_trees=True)).replace(f"# {setting}", setting)
+    text = text_of(draft_from_rows(path, "ill", family=TREES)).replace(f"# {setting}", setting)
 
     assert setting in recipe_of(text).model.model_fields_set
 
@@ -77,7 +78,7 @@ def test_a_column_with_many_categories_lists_the_most_common_that_fit(tmp_path, 
     stores = [name.format(number) for number in range(300) for _ in range(10 + (number >= 300 - listed))]
     path = table(tmp_path, store=stores, ill=[at % 2 for at in range(len(stores))])
 
-    (store,) = recipe_of(text_of(draft_from_rows(path, "ill", is_trees=True))).columns
+    (store,) = recipe_of(text_of(draft_from_rows(path, "ill", family=TREES))).columns
 
     assert set(store.categories) == {name.format(number) for number in range(300 - listed, 300)}
     assert store.open
@@ -87,10 +88,10 @@ def test_a_column_with_many_categories_lists_the_most_common_that_fit(tmp_path, 
 def test_a_schema_can_be_drafted_with_trees_but_not_with_privacy_or_survival():
     columns = [SchemaColumn(name, "number", "", None, None, (), "", True, False) for name in ("age", "days", "died")]
 
-    draft = draft_from_schema("heart", columns, "days", is_trees=True)
+    draft = draft_from_schema("heart", columns, "days", family=TREES)
 
-    assert recipe_of(text_of(draft)).is_trees
+    assert recipe_of(text_of(draft)).family is TREES
     with pytest.raises(JobDraftError, match="without --epsilon"):
         text_of(draft, epsilon=4.0)
     with pytest.raises(JobDraftError, match="without --event"):
-        draft_from_schema("heart", columns, "days", "died", is_trees=True)
+        draft_from_schema("heart", columns, "days", "died", family=TREES)

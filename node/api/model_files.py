@@ -1,0 +1,44 @@
+"""Reads a model file, and the tensors that a training script keeps beside it at this member."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from node.api.errors import InvalidArgument
+from node.base.output_links import require_no_output_link
+from node.learning.script.layout import Layout
+from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, family_of_model, open_model
+from node.learning.worker.local_state import local_beside, missed_rounds
+from node.programs.output import printable
+
+
+def read_model_file(path: Path) -> bytes:
+    """The contents of a model file. Raises `InvalidArgument`."""
+    try:
+        require_no_output_link(path)
+        # An untrusted file could be a sparse file of several terabytes.
+        if path.stat().st_size > MODEL_FILE_BYTES_MAX:
+            raise InvalidArgument(f"{path} exceeds the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB for a model file")
+        return path.read_bytes()
+    except OSError as error:
+        raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error
+
+
+def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) -> bytes | None:
+    """The tensors that a training script keeps at this member for the model at `path`. None for other models."""
+    if not family_of_model(model_file).is_resident:
+        return None
+    if (local := local_beside(path)) and (missed := missed_rounds(path)) and excluded_tensors(model_file):
+        rounds = f"rounds {missed[0]} to {missed[-1]}" if missed[1:] else f"round {missed[0]}"
+        warn(
+            f"this member missed {rounds}, so its excluded layers are older than the rest of this model and may "
+            "not fit it. Compare it with a round that this member trained: lepton model evaluate JOB/ROUND"
+        )
+    return local
+
+
+def excluded_tensors(model_file: bytes) -> list[str]:
+    """The names of the tensors that a training script does not share."""
+    program = JobSpec.within(open_model(model_file)[0]).program
+    assert program is not None, "a script is a program"
+    return [printable(name) for name in Layout.in_source(program.source).excluded]
