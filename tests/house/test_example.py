@@ -1,10 +1,14 @@
-"""Builds the example in `docs/internals/extending.md` in a copy of the package, and runs its commands."""
+"""Builds the examples in `docs/internals/extending.md` in a copy of the package, and runs their commands."""
 
+import csv
+import io
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -13,6 +17,8 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGE = "docs/internals/extending.md"
 FILES_MAX = 9
 """The most files below `node/` that a new capability may add or change."""
+FAMILY_FILES_MAX = 5
+"""The same for a new model family."""
 USE = """
 import asyncio, json, sys
 from node.operator import OperatorServer
@@ -41,21 +47,67 @@ asyncio.run(main())
 """
 
 
-def blocks(path: str, language: str) -> list[str]:
-    """The code blocks of a page."""
-    return re.findall(rf"^```{language}\n(.*?)^```$", (ROOT / path).read_text(), re.DOTALL | re.MULTILINE)
+USE_FAMILY = """
+import asyncio, json, shutil, sys
+from contextlib import AsyncExitStack, redirect_stderr, redirect_stdout
+from io import StringIO
+from pathlib import Path
+from node.api import Member
+from node.cli.main import main
+from node.operator import OperatorServer
+from node.testing.cluster import Cluster
+
+printed = {}
+
+def run(folder, line, job):
+    sys.argv = ["lepton", "--dir", str(folder), *line.replace("JOB", job).split()]
+    with redirect_stdout(StringIO()) as output, redirect_stderr(StringIO()) as errors:
+        try:
+            main()
+        except SystemExit as ended:
+            printed[line] = [ended.code or 0, output.getvalue(), errors.getvalue()]
+
+async def start(cluster):
+    async with Member(cluster["ada"].folder.root) as client:
+        outcome = await client.jobs.propose(Path("mean.toml"), rounds=2)
+    await cluster.until_height(outcome.height)
+    for member in cluster.running:
+        async with Member(member.folder.root) as client:
+            await client.jobs.approve(outcome.id, Path(shutil.copy(f"{member.org}.csv", member.folder.root)))
+    return outcome.id
+
+async def use(lines):
+    async with Cluster(["ada", "bob"], network="memory") as cluster, AsyncExitStack() as stack:
+        for member in cluster.running:
+            member.folder.settings.write_text(f'org = "{member.org}"\\nlisten = "{member.listen}"\\n')
+            server = OperatorServer(member.up.backend, member.folder.root)
+            await server.start()
+            stack.push_async_callback(server.close)
+        job = ""
+        for line in lines:
+            if "JOB" in line and not job:
+                job = await start(cluster)
+            await asyncio.to_thread(run, cluster["ada"].folder.root, line, job)
+
+asyncio.run(use(sys.argv[1:]))
+print(json.dumps(printed))
+"""
 
 
-def build(root: Path) -> set[str]:
-    """Copy `node/` and do what the page says. Returns the files that were touched."""
+def blocks(text: str, language: str) -> list[str]:
+    """The code blocks of a Markdown text."""
+    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
+
+
+def build(root: Path, heading: str, added: dict[str, str]) -> set[str]:
+    """Copy `node/`, add files, and do what a section of the page says. Returns the files that were touched."""
     shutil.copytree(ROOT / "node", root / "node", ignore=shutil.ignore_patterns("__pycache__"))
-    touched = {"node/ledger/contracts/notices.py": blocks("node/ledger/contracts/README.md", "python")[0]}
-    for code in blocks(PAGE, "python"):
-        touched[code.partition("\n")[0].removeprefix("# ")] = code
+    section = (ROOT / PAGE).read_text().split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+    touched = added | {code.partition("\n")[0].removeprefix("# "): code for code in blocks(section, "python")}
     for path, code in touched.items():
         assert not (root / path).exists()
         (root / path).write_text(code)
-    (diff,) = blocks(PAGE, "diff")
+    (diff,) = blocks(section, "diff")
     for change in diff.split("--- ")[1:]:
         path, *lines = change.splitlines()
         text, at = (root / path).read_text(), 0
@@ -63,28 +115,78 @@ def build(root: Path) -> set[str]:
             if line.startswith("+"):
                 text = f"{text[:at]}{line[1:]}\n{text[at:]}"
                 at += len(line)
+                continue
+            assert text.count(f"\n{line[1:]}\n") == 1, f"{path} has one line {line[1:]!r}"
+            at = text.index(f"\n{line[1:]}\n") + 1
+            if line.startswith("-"):
+                text = text[:at] + text[at + len(line) :]
             else:
-                assert text.count(f"\n{line[1:]}\n") == 1, f"{path} has one line {line[1:]!r}"
-                at = text.index(f"\n{line[1:]}\n") + len(line) + 1
+                at += len(line)
         (root / path).write_text(text)
         touched[path] = text
     return set(touched)
 
 
-@pytest.mark.slow
-def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_path: Path) -> None:
-    touched = build(tmp_path)
-
+def run_in(root: Path, script: str, *arguments: str) -> str:
+    """Run a script with the package in `root`, and return the last line that it prints."""
     done = subprocess.run(
-        [sys.executable, "-c", USE],
-        cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        [sys.executable, "-c", script, *arguments],
+        cwd=root,
+        env={**os.environ, "PYTHONPATH": str(root), "COLUMNS": "200"},
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=240,
         check=False,
     )
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()[-1]
+
+
+@pytest.mark.slow
+def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_path: Path) -> None:
+    contract = blocks((ROOT / "node/ledger/contracts/README.md").read_text(), "python")[0]
+    touched = build(tmp_path, "Example: a new capability", {"node/ledger/contracts/notices.py": contract})
+
+    printed = run_in(tmp_path, USE)
 
     assert len(touched) <= FILES_MAX
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines()[-1] == '[[{"owner": "ada", "text": "We halt on Sunday."}], 1]'
+    assert printed == '[[{"owner": "ada", "text": "We halt on Sunday."}], 1]'
+
+
+@pytest.mark.slow
+def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_applied(tmp_path: Path) -> None:
+    touched = build(tmp_path, "Adding a model family", {})
+    # The members' means are 0.1 and 0.9, and the pooled mean is 0.58.
+    for org, count, tenths in (("ada", 400, 1), ("bob", 600, 9)):
+        rows = "".join(f"{row % 37},{row % 101},{int(row % 10 < tenths)}\n" for row in range(count))
+        (tmp_path / f"{org}.csv").write_text(f"dose,age,ill\n{rows}")
+    working = [
+        "job new ada.csv --label ill --model mean --out mean.toml",
+        "job check mean.toml --data ada.csv",
+        "job watch JOB",
+        "job show JOB",
+        "model show JOB",
+        "model evaluate JOB",
+        "model predict JOB --data bob.csv --out predicted.csv",
+    ]
+    rejected = {
+        "job new ada.csv --label ill --model mean --epsilon 4 --out private.toml": "cannot be differentially private",
+        "model finetune JOB": "cannot be fine-tuned",
+        "model export JOB --out model.onnx": "cannot be exported to ONNX",
+    }
+
+    printed = json.loads(run_in(tmp_path, USE_FAMILY, *working, *rejected))
+
+    assert len(touched) <= FAMILY_FILES_MAX
+    assert {line: printed[line] for line in working if printed[line][0]} == {}
+    assert tomllib.loads((tmp_path / "mean.toml").read_text())["recipe"]["model"] == {"kind": "mean"}
+    assert 'kind = "mean"' in printed["job show JOB"][1]
+    assert '"kind": "mean"' in printed["model show JOB"][1]
+    predicted = [
+        float(row["ill_probability"]) for row in csv.DictReader(io.StringIO((tmp_path / "predicted.csv").read_text()))
+    ]
+    # Each member holds out a random fifth of its rows.
+    assert predicted == [pytest.approx(0.58, abs=0.04)] * 600
+    for line, reason in rejected.items():
+        code, _, errors = printed[line]
+        assert (code, reason in errors) == (1, True), errors
