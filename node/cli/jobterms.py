@@ -3,9 +3,10 @@
 import json
 from typing import Any
 
-from node.api.shapes import Aggregation, Boosting, Job
+from node.api.shapes import Job
 from node.app.common.units import counted
 from node.app.jobs.progress import reason_of, round_count
+from node.app.jobs.terms import describe_terms
 from node.cli.basics import print_table
 from node.cli.boosting import activity
 from node.cli.jobprotections import print_protections, print_waived_protections
@@ -28,60 +29,43 @@ def print_job(job: Job, error: str = "") -> None:
 
 
 def _terms(job: Job, error: str) -> list[tuple[str, object]]:
-    phase, reason = f", {job['phase']}" if job["state"] == "training" else "", reason_of(job)
-    terms: list[tuple[str, object]] = [
+    reason = reason_of(job)
+    return [
         ("id", job["id"]),
         ("purpose", job["purpose"]),
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
         ("early start", start_advice(job)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
-        ("training round", f"{job['training_round']} of {job['rounds']}{phase}"),
+        _round(job),
         ("waiting for", ", ".join(job["awaited"])),
         ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
         ("failing", failing(job)),
         ("error here", error),
         ("paused", paused(job)),
         *(("false sum", message) for message in false_sums(job)),
-        ("aggregation", _aggregation(job["aggregation"])),
-        ("early stopping", job["patience"] and f"after {counted(job['patience'], 'round')} without improvement"),
-        ("minimum contributors", job["minimum"]),
-        ("timeout", f"{job['deadline_ms'] / 1000:g} s without progress"),
-        ("weight cap", f"{job['weight_cap']:g} times an equal share"),
-        ("final model", job["model"] and f"from round {job['model_round']}"),
+        *((topic.lower(), text) for topic, text in describe_terms(job)),
+        _result(job),
         ("model SHA-256", job["model"]),
         ("model file", job["model_path"]),
         *(("note", note) for note in (*job["notes"], unused_rows(job))),
     ]
-    replaced = _tree_terms(job, boosting) if (boosting := job.get("boosting")) else {}
-    return [replaced.get(name, (name, value)) for name, value in terms]
 
 
-def _tree_terms(job: Job, boosting: Boosting) -> dict[str, tuple[str, object]]:
-    """The rows that differ for a tree job, by the name of the row that they replace."""
-    patience, best = boosting["patience"], boosting["best_round"]
-    count = ", ".join(filter(None, (round_count(job, " of "), activity(job, boosting))))
-    model = ("final model", job["model"] and f"{counted(best or 0, 'boosting round')} of this job")
-    return {
-        "training round": ("boosting round", count),
-        "aggregation": ("aggregation", "exact sums of histograms, over all participants"),
-        "early stopping": (
-            "early stopping",
-            patience and f"after {counted(patience, 'boosting round')} without a lower validation loss",
-        ),
-        "timeout": ("timeout", "none: the job waits for a missing participant"),
-        "weight cap": ("weight cap", None),
-        "final model": model if job["model"] and best is not None else ("best round", best),
-    }
+def _round(job: Job) -> tuple[str, str]:
+    if boosting := job.get("boosting"):
+        return "boosting round", ", ".join(filter(None, (round_count(job, " of "), activity(job, boosting))))
+    phase = f", {job['phase']}" if job["state"] == "training" else ""
+    return "training round", f"{job['training_round']} of {job['rounds']}{phase}"
 
 
-def _aggregation(aggregation: Aggregation) -> str:
-    parts = [aggregation["rule"], "8-bit updates" if aggregation["bits"] == 8 else "full precision"]
-    if aggregation["momentum"]:
-        parts.append(f"server momentum {aggregation['momentum']:g}")
-    if aggregation["max_update"]:
-        parts.append(f"max_update {aggregation['max_update']:g}")
-    return ", ".join(parts)
+def _result(job: Job) -> tuple[str, object]:
+    if not (boosting := job.get("boosting")):
+        return "final model", job["model"] and f"from round {job['model_round']}"
+    best = boosting["best_round"]
+    if job["model"] and best is not None:
+        return "final model", f"{counted(best, 'boosting round')} of this job"
+    return "best round", best
 
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:
@@ -115,11 +99,14 @@ def _recipe(recipe: Any, job_id: str) -> list[tuple[str, str]]:
         # As a JSON string, a program is unreadable and fills the screen.
         summary = f"{counted(len(source.splitlines()), 'line')}; to review them, run: lepton program show {job_id[:16]}"
         recipe = recipe | {"model": recipe["model"] | {"source": summary}}
-    return [
+    rows = [
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))
         for name, value in recipe.items()
         if name not in spec.placeholders
-    ] + [("training", "defined by the program")] * (spec.has_own_loop and bool(spec.placeholders))
+    ]
+    if spec.family.owns_loop and spec.placeholders:
+        rows.append(("training", "defined by the program"))
+    return rows
 
 
 def _text(value: Any) -> str:

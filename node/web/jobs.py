@@ -12,6 +12,7 @@ from node.api import InvalidArgument, Member
 from node.api.job_files import format_bytes
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
+from node.app.jobs.terms import describe_terms
 from node.base.errors import ExplainedError
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
@@ -67,6 +68,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "recipe": recipes.summarize(spec, translate),
             "recipe_fields": recipes.without_source(spec),
             "has_source": spec.program is not None and (is_operator or bool(spec.program.source)),
+            "terms": list(describe_terms(job, translate)),
             "protections": [(TOPICS[line.topic], line) for line in describe(job)],
             "measure": charts.title_of(selected, translate),
             "other_metrics": [

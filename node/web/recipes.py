@@ -8,8 +8,9 @@ from typing import Any, assert_never
 
 from node.learning.program.catalog import TRAINING_PROGRAMS
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import INITIAL_ARRAYS, Latest, Logistic, Perceptron, Program, Recipe, Training
+from node.learning.spec.recipe import Latest, Logistic, Perceptron, Program, Recipe, Training
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.web.charts import loss_title, title_of
@@ -44,7 +45,7 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
         *(() if "training" in spec.placeholders else _training_rows(recipe.training, translate)),
         (translate("Validation"), _validation(recipe, translate)),
     ]
-    if recipe.held_out and recipe.is_trees:
+    if recipe.held_out and spec.trees is not None:
         loss = loss_title(spec.tree_loss, translate, is_weighted=spec.is_tree_loss_weighted)
         rows.append((translate("Metric"), f"{loss} · {translate('Lower is better.')}"))
     elif recipe.held_out:
@@ -72,22 +73,19 @@ def _model(recipe: Recipe, translate: Translations) -> str:
             return translate("Logistic regression") if recipe.is_classification else translate("Linear model")
         case Perceptron():
             return translate("MLP with hidden layers of {widths} units", widths=", ".join(map(str, model.hidden)))
-        case Trees():
-            return translate("Gradient-boosted trees")
         case Program():
             if (name := TRAINING_PROGRAMS.name_of(model.digest)) is not None:
                 return translate("Built-in program {name}", name=name)
-            if model.is_flower_app:
+            if recipe.family.has_partitions:
                 return translate("Flower app")
-            return translate("Training script") if model.has_own_loop else translate("Custom program")
-        case _:
-            assert_never(model)
+            return translate("Training script") if recipe.family.is_resident else translate("Custom program")
+    return {"trees": translate("Gradient-boosted trees")}.get(model.kind, model.kind)
 
 
 def _program_rows(program: Program, translate: Translations) -> Iterator[Row]:
     config = dict(program.config)
     config.pop(INITIAL_ARRAYS, None)
-    if program.has_own_loop and not program.is_flower_app:
+    if program.family.is_resident:
         script, arguments = config.pop("script"), config.pop("arguments", ())
         words = (script, *(arguments if isinstance(arguments, tuple) else (arguments,)))
         yield translate("Command"), shlex.join(map(str, words))
@@ -127,9 +125,6 @@ def _training_rows(training: Training, translate: Translations) -> Iterator[Row]
 
 def _tree_rows(trees: Trees, translate: Translations) -> Iterator[Row]:
     yield translate("Boosting rounds"), translate("at most {count}", count=trees.n_estimators)
-    if (patience := trees.early_stopping_rounds) is not None:
-        text = translate("After {count} boosting rounds without a lower validation loss", count=patience)
-        yield translate("Early stopping"), text
     yield translate("Tree depth"), str(trees.max_depth)
     yield translate("Learning rate"), f"{trees.learning_rate:g}"
     shown = {"kind", "n_estimators", "early_stopping_rounds", "max_depth", "learning_rate"}
@@ -145,7 +140,7 @@ def _validation(recipe: Recipe, translate: Translations) -> str:
             return translate("The latest 20% of each member's rows, by {column}", column=split.latest)
         case str():
             return translate("About 20% of each member's rows, grouped by {column}", column=split)
-    if recipe.has_own_loop:
+    if recipe.family.owns_loop:
         return translate("The program's own validation data")
     if recipe.uses_load_data:
         return translate("About 20% of each member's examples, unless the program has its own split")

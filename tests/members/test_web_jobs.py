@@ -6,7 +6,9 @@ import json
 import re
 
 from node.app.folder.program_files import job_logs, shared_store
-from node.ledger.contracts.training import JobTerms
+from node.app.formats.jobfile import JobProposal
+from node.ledger.contracts.training import Aggregation, JobOptions, JobTerms
+from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS, read_scenario
 from node.programs.bundle import pack
 from node.web.jobs import LOG_LINES_MAX
@@ -24,6 +26,18 @@ async def proposed(member, **changes):
 
 def choices(page):
     return re.findall(r'<option value="([^"]*)"', page)
+
+
+async def test_the_page_lists_the_aggregation_and_the_deadline():
+    terms = JobTerms("Illness", "tests", (), 1, 2, json.dumps(HEART).encode(), progress_deadline_ms=90_000)
+    aggregation = Aggregation(bits=8, momentum_millionths=500_000)
+    async with served() as (member, _, browser):
+        outcome = await member.submit("training", *JobProposal(terms, JobOptions(aggregation)).call(LATEST))
+
+        page = (await browser.open(f"/jobs/{outcome.receipt.transaction.hex()}"))[2]
+
+    assert "<dt>Aggregation</dt><dd>fedavg, 8-bit updates, server momentum 0.5</dd>" in page
+    assert "<dt>Timeout</dt><dd>90 s without progress</dd>" in page
 
 
 async def test_the_log_is_escaped_and_needs_full_access():

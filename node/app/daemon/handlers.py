@@ -21,7 +21,7 @@ from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import withdrawal_of
-from node.app.jobs.options import options_as_json
+from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import StateReader, Store
@@ -332,10 +332,7 @@ class Backend:
             "boosting": read_boosting(job, self._training.results),
             "minimum": job.terms.minimum,
             "queued_behind": queue.ahead_of(job),
-            "deadline_ms": job.terms.progress_deadline_ms,
-            "weight_cap": job.terms.weight_cap_permille / 1000,
-            **options_as_json(job.options),
-            "participants": list(job.terms.participants),
+            **terms_as_json(job),
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},
             "weights": dict(zip(job.terms.participants, job.weights, strict=False)),

@@ -1,12 +1,28 @@
-"""Converts a job's optional terms between the ledger and its JSON, which has the names and units of a job file."""
+"""Converts a job's terms between the ledger and its JSON, which has the names and units of a job file."""
 
 from collections.abc import Mapping
 from typing import Any, cast
 
 from node.app.formats.jobfile import FILE_TERMS
 from node.app.formats.protection_tables import aggregation_as_json, aggregation_from_json
-from node.ledger.contracts.training import JobOptions
+from node.ledger.contracts.training import JobOptions, JobView
 from node.operator import shapes
+
+
+class _Terms(shapes.JobOptions):
+    deadline_ms: int
+    weight_cap: float
+    participants: list[str]
+
+
+def terms_as_json(job: JobView) -> _Terms:
+    """The job's options, and the terms whose names or units differ on the ledger."""
+    return {
+        "deadline_ms": job.terms.progress_deadline_ms,
+        "weight_cap": job.terms.weight_cap_permille / 1000,
+        **options_as_json(job.options),
+        "participants": list(job.terms.participants),
+    }
 
 
 def options_as_json(options: JobOptions) -> shapes.JobOptions:

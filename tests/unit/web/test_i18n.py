@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import node.web
-from node.app.jobs import protections
+from node.app.jobs import protections, terms
 from node.web import charts, messages
 from node.web.i18n import Translations
 
@@ -41,7 +41,7 @@ def english():
     texts |= {sentence for _, sentence in messages.FAILURES} | {title for title, _ in charts.METRICS.values()}
     for path in PLACE.glob("templates/*.html"):
         texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
-    for path in PLACE.glob("*.py"):
+    for path in (*PLACE.glob("*.py"), Path(terms.__file__)):
         for call in (one for one in ast.walk(ast.parse(path.read_text())) if isinstance(one, ast.Call)):
             at = TEXT_ARGUMENTS.get(ast.unparse(call.func).rpartition(".")[2], len(call.args))
             texts |= {argument.value for argument in call.args[at : at + 1] if isinstance(argument, ast.Constant)}

@@ -6,11 +6,12 @@ from typing import Any
 
 from node.app.daemon.queries.metrics import read_published
 from node.app.daemon.tracking.history import Point
-from node.app.jobs.options import options_as_json
+from node.app.jobs.options import terms_as_json
+from node.app.jobs.terms import applicable_terms
 from node.engine.training.boosting_log import DONE
 from node.engine.training.results import Results
+from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import INITIAL_ARRAYS
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation
@@ -71,15 +72,13 @@ def settings_of(job: JobView) -> dict[str, str]:
     """The settings that apply to the job, under their dotted names in a job file."""
     spec = JobSpec.lenient(job.terms.recipe)
     unused = {"recipe.model.source", *(f"recipe.{name}" for name in spec.placeholders)}
-    if spec.has_own_loop:
+    if spec.family.owns_loop:
         unused |= {"recipe.training", "recipe.clip", f"recipe.model.config.{INITIAL_ARRAYS}"}
-    terms = {"rounds": job.terms.rounds, "minimum": job.terms.minimum, "participants": job.terms.participants}
-    program = {} if spec.program is None else {"recipe.model.sha256": spec.program.digest}
-    settings = {**terms, **options_as_json(job.options), "recipe": spec.as_json()}
+    terms = {"rounds": job.terms.rounds, "minimum": job.terms.minimum, **terms_as_json(job)}
     if spec.trees is not None:
-        settings |= {"rounds": spec.trees.n_estimators, "patience": spec.trees.early_stopping_rounds}
-        unused |= {f"aggregation.{name}" for name in ("rule", "max_byzantine", "bits", "max_update", "momentum")}
-    return dict(_flatten(settings, "", unused)) | program
+        terms["boosting"] = {"rounds_max": spec.trees.n_estimators, "patience": spec.trees.early_stopping_rounds}
+    program = {} if spec.program is None else {"recipe.model.sha256": spec.program.digest}
+    return dict(_flatten({**applicable_terms(terms), "recipe": spec.as_json()}, "", unused)) | program
 
 
 def outcome_of(job: JobView) -> dict[str, str]:

@@ -237,6 +237,15 @@ def test_errors_say_what_to_do(server, history, reply, message):
         new_run(server, history).update(job_view(), 0)
 
 
+def test_terms_are_parameters_under_their_json_names():
+    settings = settings_of(job_view())
+
+    assert {name for name in settings if not name.startswith("recipe.")} == {
+        *("rounds", "minimum", "participants", "deadline_ms", "weight_cap"),
+        *(f"aggregation.{name}" for name in ("secure", "rule", "max_byzantine", "bits", "momentum")),
+    }
+
+
 @pytest.mark.parametrize("training", [dict(UNUSED_TRAINING), RECIPE["training"]])
 def test_program_with_its_own_loop_has_no_placeholder_settings(training):
     model = {"kind": "program", "source": "pass", "config": {INITIAL_ARRAYS: "start", "lr": 0.1}}
