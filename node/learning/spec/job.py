@@ -97,10 +97,6 @@ class JobSpec:
         return family if family.algorithm in (FEDAVG, self.algorithm) else TABULAR
 
     @property
-    def is_trees(self) -> bool:
-        return self.family.is_exact
-
-    @property
     def is_training(self) -> bool:
         """Whether the job trains a model, and so has a `Recipe`."""
         return self.algorithm == self.family.algorithm
@@ -188,16 +184,6 @@ class JobSpec:
     def loads_data(self) -> bool:
         """Whether a program reads the members' files itself, so that Lepton must not interpret them."""
         return self.program is not None and not self.has_columns
-
-    @property
-    def has_own_loop(self) -> bool:
-        """Whether the model is a Flower app or a training script."""
-        return self.family.owns_loop
-
-    @property
-    def is_script(self) -> bool:
-        """Whether the model is a training script."""
-        return self.family.is_resident
 
     @property
     def placeholders(self) -> tuple[str, ...]:

@@ -141,14 +141,6 @@ class Program(StrictModel):
         return family_of_kind(self.kind, self.config)
 
     @property
-    def has_own_loop(self) -> bool:
-        return self.family.owns_loop
-
-    @property
-    def is_flower_app(self) -> bool:
-        return self.family.has_partitions
-
-    @property
     def digest(self) -> str:
         """SHA-256 of the source. Operators allow a program by this digest."""
         return self.sha256 or hashlib.sha256(self.source.encode()).hexdigest()
@@ -441,21 +433,6 @@ class Recipe(StrictModel):
         That includes every program, because `build_model` may load pretrained weights.
         """
         return self.privacy is not None and (self.start is not None or isinstance(self.model, Program))
-
-    @property
-    def has_own_loop(self) -> bool:
-        """Whether the model is a Flower app or a training script, to which `training` does not apply."""
-        return self.family.owns_loop
-
-    @property
-    def is_trees(self) -> bool:
-        """Whether the model is gradient-boosted trees, to which `training` does not apply."""
-        return isinstance(self.model, Trees)
-
-    @property
-    def is_script(self) -> bool:
-        """Whether the model is a training script."""
-        return self.family.is_resident
 
     @property
     def uses_load_data(self) -> bool:

@@ -54,6 +54,3 @@ class Trees(StrictModel):
     def shapes(self, inputs: int, outputs: int) -> Shapes:
         """Trees have no tensors."""
         return ()
-
-
-TREES: Final = "trees"
