@@ -21,7 +21,6 @@ from node.cli.basics import (
     print_table,
     print_text,
 )
-from node.cli.basics import Json as Json
 
 T = TypeVar("T")
 

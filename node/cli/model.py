@@ -233,9 +233,9 @@ def _print_importances(info: Model) -> None:
         return
     features = info.trees.importances
     rows = [(one.feature, f"{one.share:.1%}", f"{one.splits:,}") for one in features[:SHOWN_FEATURES]]
-    title = "feature importance" + f": top {len(rows)} of {len(features)} (--json has all)" * (
-        len(rows) < len(features)
-    )
+    title = "feature importance"
+    if len(rows) < len(features):
+        title += f": top {len(rows)} of {len(features)} (--json has all)"
     print_table(title, ["feature", "share of gain", "splits"], rows)
 
 

@@ -155,8 +155,9 @@ def to_toml(value: Any) -> str:
 
 
 def _overwrite_error(paths: Sequence[Path]) -> DraftFilesError:
+    exist = "exists" if len(paths) == 1 else "exist"
     return DraftFilesError(
-        f"{', '.join(map(str, paths))} already exist{'s' * (len(paths) == 1)}; replace the draft with --force, or "
+        f"{', '.join(map(str, paths))} already {exist}; replace the draft with --force, or "
         "choose another file with --out"
     )
 
