@@ -142,6 +142,12 @@ def test_a_late_change_to_the_last_of_many_arrays_is_found(describe):
     assert "differs after round 6" in result["error"]
 
 
+def test_a_later_probes_failure_does_not_hide_a_difference(describe):
+    body = "if len(replies) > 4: os._exit(9)\nreplies = replies[1:]"
+
+    assert "Own does not aggregate as FedAvg does" in describe(filled(AGGREGATING, body))["error"]
+
+
 def test_the_rule_follows_the_behaviour_rather_than_the_base(describe):
     result = describe("class Own(FedAvg):\n  aggregate_train = FedMedian.aggregate_train\nstart(Own())")
 

@@ -55,12 +55,11 @@ def judge(run: flower.Run, arrays: Arrays, folder: Path) -> Behaviour:
         single = replace(run, rounds=1, arguments=run.arguments | {"num_rounds": 1})
         return replace(judge(single, arrays, folder), rounds=int(run.rounds))
     prober, overridden = _Prober(run, arrays, folder), overridden_methods(run)
-    observations = [prober.observe(probe) for probe in PROBES]
+    name = type(run.strategy).__name__
+    observations = [_without_objection(name, prober.observe(probe)) for probe in PROBES]
     if overridden and prober.is_cropped:
-        observations.append(prober.observe(replace(PROBES[0], rounds_max=1), whole=True))
-    first, name = observations[0], type(run.strategy).__name__
-    if objection := next((one.objection for one in observations if one.objection), ""):
-        _reject(name, objection)
+        observations.append(_without_objection(name, prober.observe(replace(PROBES[0], rounds_max=1), whole=True)))
+    first = observations[0]
     rules = [rule for rule in first.rules if all(rule in one.rules for one in observations)]
     if not rules:
         _reject(name, "chooses its aggregation rule by the replies")
@@ -116,6 +115,13 @@ def _flower_base(strategy: Any) -> type:
     if base is None:
         raise FlowerError(f"The strategy {type(strategy).__name__} must extend Flower's Strategy.")
     return base
+
+
+def _without_objection(name: str, observation: Observation) -> Observation:
+    """Reject at once, so that the failure of a later probe cannot hide the reason."""
+    if observation.objection:
+        _reject(name, observation.objection)
+    return observation
 
 
 def _reject(name: str, objection: str) -> NoReturn:
