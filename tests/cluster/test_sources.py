@@ -185,6 +185,7 @@ def mixed(net, postgres_server):
     }
 
 
+@pytest.mark.long
 def test_a_job_gives_the_same_model_as_clean_files(net, clean, mixed, tools):
     (net.root / "job.json").write_text(json.dumps(JOB))
 

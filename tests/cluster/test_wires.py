@@ -12,7 +12,7 @@ from node.ledger.protocol import LATEST
 from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.soak.wires import Wires
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 ROUNDS = 6
 DEADLINE_MS = 5_000

@@ -1,4 +1,4 @@
-"""These tests need Flower, so only scripts/flower runs them."""
+"""These tests need Flower, so only scripts/integrations runs them."""
 
 from importlib.util import find_spec
 

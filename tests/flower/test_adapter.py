@@ -22,6 +22,7 @@ from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.learning.training.batchnorm import adjusted_for_pooling
 from node.ml.ports import LearnerError
+from tests.tools.variants import long
 from tests.unit.learning.worker.test_seeds import first_rounds
 
 # Flower uses deprecated functions of its dependencies.
@@ -72,15 +73,15 @@ def check(file, data, rounds=2):
     ("main", "reason"),
     [
         ("Krum().start(grid, arrays)", "Krum is not supported"),
-        ("FedAdam().start(grid, arrays)", "FedAdam is not supported"),
-        ("class Own(FedAdam):\n  pass\nOwn().start(grid, arrays)", "Own, which extends FedAdam, is not supported"),
-        ("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
-        ("FedAvgM(server_learning_rate=0.5).start(grid, arrays)", "server_learning_rate = 0.5"),
-        ("FedAvg().start(grid, ArrayRecord([np.zeros(2**28 + 1, 'f2')]))", "268,435,457 values .* is 268,435,456"),
+        long("FedAdam().start(grid, arrays)", "FedAdam is not supported"),
+        long("class Own(FedAdam):\n  pass\nOwn().start(grid, arrays)", "Own, which extends FedAdam, is not supported"),
+        long("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
+        long("FedAvgM(server_learning_rate=0.5).start(grid, arrays)", "server_learning_rate = 0.5"),
+        long("FedAvg().start(grid, ArrayRecord([np.zeros(2**28 + 1, 'f2')]))", "268,435,457 values .* is 268,435,456"),
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
-        ("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
+        long("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
         ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),
-        ("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
+        long("raise KeyError('missing-setting')", r"KeyError: 'missing-setting' \(demo/server.py, line \d+\)$"),
     ],
 )
 def test_a_server_that_cannot_be_reproduced_is_rejected(draft, tmp_path, main, reason):
@@ -124,6 +125,7 @@ def test_an_app_need_not_evaluate(draft, data):
     assert (trial.rows, trial.held_out.rows, trial.held_out.metrics) == (400, 0, {})
 
 
+@pytest.mark.long
 def test_the_job_can_turn_evaluation_off(draft, data):
     file = draft(app="numpy-client")
     file.write_text(file.read_text().replace("held_out = true", "held_out = false"))
@@ -144,6 +146,7 @@ def test_a_client_supplies_missing_initial_parameters(draft, data):
     assert settings["train_config"] == [{"lr": 0.5}, {"lr": 0.25}, {"lr": 0.5 / 3}]
 
 
+@pytest.mark.long
 def test_a_download_gets_advice(draft, data):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -158,8 +161,8 @@ def test_a_download_gets_advice(draft, data):
     ("path", "reason"),
     [
         ('context.node_config["dataset"]', r"KeyError: 'dataset' \(demo/client.py, line \d+\).* has only .*data-path"),
-        ('open("data/rows.npz")', r'FileNotFoundError.* read it from context.node_config\["data-path"\]'),
-        ("1 / 0", r"ZeroDivisionError: division by zero \(demo/client.py, line \d+\)$"),
+        long('open("data/rows.npz")', r'FileNotFoundError.* read it from context.node_config\["data-path"\]'),
+        long("1 / 0", r"ZeroDivisionError: division by zero \(demo/client.py, line \d+\)$"),
     ],
 )
 def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, reason):
@@ -171,6 +174,7 @@ def test_a_clients_exception_is_described_in_flowers_terms(draft, data, path, re
     assert traceback.extract_tb(raised.value.__cause__.__traceback__)[0].filename.endswith("demo/client.py")
 
 
+@pytest.mark.long
 def test_a_clients_secure_aggregation_mod_is_named(draft, data):
     mods = "ClientApp(mods=[__import__('flwr.client.mod').client.mod.secaggplus_mod])"
 
@@ -185,6 +189,7 @@ def test_a_wrong_component_name_points_to_pyproject(tmp_path):
         pass
 
 
+@pytest.mark.long
 def test_a_client_without_parameters_is_told_what_to_add(draft, data):
     with pytest.raises(FlowerError, match="or the client get_parameters"):
         draft(app="numpy-client", edits=[("server.py", "initial_parameters=", "# ")], data=data)
@@ -217,6 +222,7 @@ def test_only_a_new_draft_is_a_deployment_to_an_app_from_flower_hub(draft, data)
         check(file, data)
 
 
+@pytest.mark.long
 def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     file = draft(edits=[("client.py", 'context.node_config["data-path"]', repr(str(data)))])
 
@@ -224,6 +230,7 @@ def test_an_app_that_ignores_its_data_gets_a_warning(draft, data, tmp_path):
     assert not [note for note in check(file, data).notes if "without opening" in note]
 
 
+@pytest.mark.long
 def test_a_count_of_batches_is_explained(draft, data):
     file = draft(edits=[("client.py", '"num-examples": ', '"num-examples": 3, "rows": ')])
 
@@ -231,6 +238,7 @@ def test_a_count_of_batches_is_explained(draft, data):
         check(file, data)
 
 
+@pytest.mark.long
 def test_a_legacy_message_has_the_round_as_its_group(draft, data, capsys):
     mod = "lambda message, context, call: print('group', message.metadata.group_id) or call(message, context)"
 

@@ -18,7 +18,7 @@ from node.app.jobs.flower import draft_flower
 from node.testing.processes import ProcessCluster
 from tests.flower.deployment import run_on_flower
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 APPS = Path(__file__).parent / "apps"
 ORGS = ("a", "b", "c", "d")

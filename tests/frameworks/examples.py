@@ -1,4 +1,4 @@
-"""Runs the three example scripts in `docs/examples` on daemons, in the sandbox. Run by `scripts/frameworks`."""
+"""Runs the three example scripts in `docs/examples` on daemons, in the sandbox."""
 
 import asyncio
 import csv
@@ -25,7 +25,7 @@ from node.engine.training.files import read_finished
 from node.testing.processes import ProcessCluster
 from tests.frameworks.worker import trainable
 
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.filterwarnings("ignore")]
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
 ROUNDS = 8

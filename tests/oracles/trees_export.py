@@ -24,6 +24,7 @@ from tests.tools import ROOT
 from tests.tools.forests import LABELS
 from tests.tools.growth import TASKS, mixed_problem
 from tests.tools.tree_exports import COLUMNS, SHAPES, forest_file, raw_rows, stump, write_rows
+from tests.tools.variants import sample
 
 with warnings.catch_warnings():
     # SHAP's colour maps use deprecated functions of Matplotlib.
@@ -63,7 +64,7 @@ class Export:
         assert self.predict(frame).reshape(self.predictions.shape) == pytest.approx(self.predictions, abs=1e-5)
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", sample(SHAPES, "deep", "empty"))
 @pytest.mark.parametrize("task", LABELS)
 def test_predictions_match_and_shap_values_add_up(tmp_path, task, shape):
     export = Export(tmp_path, forest_file(task, shape)[1], raw_rows())

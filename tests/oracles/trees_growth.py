@@ -1,4 +1,4 @@
-"""Without pipelining, Lepton grows XGBoost's trees on the same bins. Run by `scripts/trees`."""
+"""Without pipelining, Lepton grows XGBoost's trees on the same bins."""
 
 import numpy as np
 import pytest
@@ -9,6 +9,7 @@ from node.learning.trees.local import train_locally
 from node.learning.trees.objectives import child_weight_of, class_weights_of
 from node.learning.trees.prediction import predictions
 from tests.tools.growth import TASKS, mixed_problem, problem_of
+from tests.tools.variants import sample
 
 SETTINGS = {"pipeline": False, "colsample_bytree": 1.0, "n_estimators": 15, "max_depth": 4, "max_bin": 64}
 
@@ -50,7 +51,7 @@ def assert_same_margins(problem, tolerance=2e-5):
     np.testing.assert_allclose(ours[counted], theirs[counted], rtol=tolerance, atol=tolerance * ours.std())
 
 
-@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize("task", sample(TASKS, "regression", "multi"))
 @pytest.mark.parametrize(
     "change",
     [
@@ -77,7 +78,7 @@ def test_class_weights_match_xgboost(task, change):
     assert_same_margins(mixed_problem(task, count=4000, weighted=True, categorical=False, **SETTINGS | change))
 
 
-@pytest.mark.parametrize("task", TASKS)
+@pytest.mark.parametrize("task", sample(TASKS, "binary"))
 @pytest.mark.parametrize(("scale", "outliers"), [(1e-4, 1), (80, 1), (1e12, 1), (1, 1e4)])
 def test_raw_weights_match_xgboost(task, scale, outliers):
     settings = {"min_child_weight": 5 * scale, "reg_lambda": min(scale, 1.0)} if scale < 1 else {}
@@ -106,6 +107,7 @@ def test_rare_positives_and_heavy_tails_match_xgboost(task):
     assert_same_margins(hard_problem(task, 50_000, **SETTINGS), tolerance=1e-4)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("task", ["binary", "regression"])
 def test_defaults_score_like_xgboost_on_rare_positives_and_heavy_tails(task):
     problem = hard_problem(task, 100_000, held_out=np.arange(100_000) % 5 == 0, early_stopping_rounds=40)
