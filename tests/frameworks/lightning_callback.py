@@ -11,6 +11,7 @@ from torch.utils.data import DataLoader, IterableDataset, SubsetRandomSampler, T
 import lepton
 from node.learning.script.environment import ScriptError
 from tests.frameworks.worker import ORDERS, assert_same, trainable
+from tests.tools.variants import sample
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -76,7 +77,7 @@ def fit(module, *callbacks, package=pl, loaders=None, ckpt_path=None, **options)
     return module
 
 
-@pytest.mark.parametrize("order", ORDERS)
+@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated", "already over"))
 @pytest.mark.parametrize(
     ("name", "schedule", "options"),
     [
@@ -231,6 +232,19 @@ def test_unsupported_trainers_are_rejected(callbacks, options, message, start_jo
 
     with pytest.raises(ScriptError, match=message):
         fit(new_module(schedule=chained), *callbacks, lepton.LightningCallback(), **options)
+
+
+@pytest.mark.parametrize("version", ["1.9.5", "3.0.0"])
+@pytest.mark.parametrize(
+    ("name", "distribution"), [("lightning.pytorch", "lightning"), ("pytorch_lightning", "pytorch-lightning")]
+)
+def test_an_unsupported_version_is_rejected_only_in_a_job(name, distribution, version, start_job, monkeypatch):
+    package = import_module(name)
+    monkeypatch.setattr(package, "__version__", version)
+    start_job(fit(new_module(package), lepton.LightningCallback(), package=package).states, [1])
+
+    with pytest.raises(ScriptError, match=f"needs {distribution}>=.*, but {version} is installed.* pip install"):
+        fit(new_module(package), lepton.LightningCallback(), package=package)
 
 
 def test_a_distributed_strategy_is_rejected(start_job):

@@ -9,6 +9,7 @@ from torch.utils.data import IterableDataset
 import lepton
 from node.learning.script.environment import ScriptError
 from tests.frameworks.worker import ORDERS, assert_same, trainable
+from tests.tools.variants import sample
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
@@ -16,6 +17,8 @@ TOKENS = torch.randint(16, (32, 4), generator=torch.Generator().manual_seed(0))
 ROWS = [{"input_ids": tokens, "labels": int(tokens[0] > 7)} for tokens in TOKENS]
 TRAIN, VALIDATION = ROWS[:20], ROWS[20:]
 EPOCH_STEPS = 3
+LOG_PRECISION = 1e-4 if transformers.__version__.startswith("4.") else None
+"""Transformers 4 rounds the losses that it logs."""
 
 
 class Recorder(transformers.TrainerCallback):
@@ -74,7 +77,17 @@ def step_losses(trainer):
     return {entry["step"]: entry["loss"] for entry in trainer.state.log_history if "loss" in entry}
 
 
-@pytest.mark.parametrize("order", ORDERS)
+def round_losses(trainer, round_steps):
+    losses = torch.tensor(list(step_losses(trainer).values()))
+    weights = torch.ones_like(losses)
+    if not hasattr(trainer, "current_gradient_accumulation_steps"):
+        # Before 4.55, an epoch's last step logs half of its loss, because it has one batch instead of two.
+        weights[EPOCH_STEPS - 1 :: EPOCH_STEPS] = 0.5
+    rounds = zip(losses.split(round_steps), weights.split(round_steps), strict=True)
+    return [(loss.sum() / weight.sum()).item() for loss, weight in rounds]
+
+
+@pytest.mark.parametrize("order", sample(ORDERS, "restarted", "repeated", "already over"))
 @pytest.mark.parametrize(
     ("options", "steps"),
     [
@@ -97,8 +110,8 @@ def test_each_round_is_the_originals(options, steps, order, start_job):
     worker.assert_reproduces_states()
     assert_same(trainable(trainer.model), worker.states[-1])
     assert step_losses(trainer).items() <= step_losses(original).items()
-    by_round = torch.tensor(list(step_losses(original).values())).split(round_steps)
-    assert worker.losses == pytest.approx([by_round[number - 1].mean().item() for number in numbers])
+    by_round = round_losses(original, round_steps)
+    assert worker.losses == pytest.approx([by_round[number - 1] for number in numbers], abs=LOG_PRECISION)
     assert [worker.facts[key] for key in ("examples", "validation_examples", "default")] == [20, 12, 4]
 
 
@@ -199,6 +212,18 @@ def test_unsupported_trainers_are_rejected(options, arguments, message, start_jo
 
     with pytest.raises(ScriptError, match=message):
         train(federated(trainer, **arguments))
+
+
+@pytest.mark.parametrize("version", ["4.51.3", "6.0.0"])
+def test_an_unsupported_version_is_rejected_only_in_a_job(version, start_job, monkeypatch):
+    trainer = new_trainer()
+    # Transformers replaces its own module when it imports a model.
+    monkeypatch.setattr("node.learning.script.trainer.transformers.__version__", version)
+    federated(trainer)
+    start_job([trainable(trainer.model)] * 5, [1])
+
+    with pytest.raises(ScriptError, match=f"needs transformers>=.*, but {version} is installed.* pip install"):
+        federated(trainer)
 
 
 def test_a_second_run_is_rejected(start_job):

@@ -15,6 +15,7 @@ from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.versions import require_supported
 
 _PACKAGES: Final = [
     import_module(name) for name in ("lightning.pytorch", "pytorch_lightning") if find_spec(name.partition(".")[0])
@@ -159,6 +160,10 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
 
 
 def _check(trainer: Any, module: Any) -> None:
+    # Both packages may be installed, in different versions.
+    package = next(package for package in _PACKAGES if isinstance(trainer, package.Trainer))
+    distribution = "lightning" if package.__name__ == "lightning.pytorch" else "pytorch-lightning"
+    require_supported("LightningCallback", distribution, package.__version__)
     if not _is_a(trainer.strategy, "SingleDeviceStrategy"):
         raise ScriptError(
             f"LightningCallback trains on one device, but the trainer uses {type(trainer.strategy).__name__}. "

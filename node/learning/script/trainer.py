@@ -12,6 +12,7 @@ from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.versions import require_supported
 
 _TIMINGS: Final = ("runtime", "samples_per_second", "steps_per_second", "model_preparation_time")
 _PLATEAU_SCHEDULERS: Final = ("ReduceLROnPlateau", "GreedyLR")
@@ -54,6 +55,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         self._origin: ScheduleSnapshot | None = None
         self._stepper: RoundStepper | None = None
         if in_job():
+            require_supported("TrainerCallback", "transformers", transformers.__version__)
             # No callback event comes early enough to plan the run, and none sees the loss.
             for hook in (
                 self._set_initial_training_values,
