@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
-from node.app.common.timestamps import iso
-from node.app.formats.checks.data import agreement_problems
+from node.authoring.files.checks.data import agreement_problems
 from node.base.types import Digest
+from node.common.timestamps import iso
 from node.ledger.contracts.agreements import Sign, Terms, Withdraw
 from node.operator import Outcome, topics
 

@@ -13,8 +13,8 @@ from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
     # Imported lazily: building the file's schema is slow.
-    from node.app.formats.rules.cases import CaseResult
-    from node.app.formats.rules.rulesfile import FileProblem, RulesFile
+    from node.authoring.files.rules.cases import CaseResult
+    from node.authoring.files.rules.rulesfile import FileProblem, RulesFile
     from node.ledger.contracts.rules import Compiled
 
 
@@ -66,8 +66,8 @@ class Contracts:
 
     def test(self, file: Path | str) -> Tested:
         """Compile a TOML contract file and run its example cases. Raises `InvalidContract`."""
-        from node.app.formats.rules.cases import run_cases
-        from node.app.formats.rules.rulesfile import check_rules, read_rules
+        from node.authoring.files.rules.cases import run_cases
+        from node.authoring.files.rules.rulesfile import check_rules, read_rules
 
         rules_file = read_rules(Path(file))
         compiled, problems = check_rules(rules_file)

@@ -19,7 +19,7 @@ from node.api.tables import Checked, check
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
-from node.app.formats.checks.data import description_problems
+from node.authoring.files.checks.data import description_problems
 from node.base.types import OrgId
 from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader

@@ -11,8 +11,8 @@ from node.api.session import Progress, Question, Session, progress_counter, run_
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.folder.vaults import registration
-from node.app.formats.checks.data import description_problems
-from node.app.formats.checks.values import name_problems
+from node.authoring.files.checks.data import description_problems
+from node.authoring.files.checks.values import name_problems
 from node.base.types import OrgId
 from node.edge.vault import (
     Content,

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.app.common.units import counted
 from node.app.folder.program_files import extra_files_of, shared_store
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.base.types import Digest
+from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Program
 from node.programs.bundle import SOURCE_BYTES_MAX, files_in

@@ -17,10 +17,10 @@ from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobFile, JobProposal, terms_from_file
-from node.app.formats.protection_tables import UPGRADE
 from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
+from node.authoring.files.jobfile import JobFile, JobProposal, terms_from_file
+from node.authoring.files.protection_tables import UPGRADE
 from node.base.read_hints import code_hints, describe_inapplicable
 from node.learning.spec.families import DRAFTABLE, TABULAR
 from node.learning.spec.job import JobSpec
@@ -31,7 +31,7 @@ from node.operator import Outcome
 
 if TYPE_CHECKING:
     # Imported lazily: they load pyarrow and torch.
-    from node.app.jobs.draft import JobDraft
+    from node.authoring.drafts.job import JobDraft
     from node.learning.evaluation.dry_run import Trial
 
 ACTIVE = ("proposed", "preparing", "training")
@@ -136,7 +136,7 @@ class Jobs:
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
-        from node.app.jobs.draft import draft_from_rows, draft_from_schema
+        from node.authoring.drafts.job import draft_from_rows, draft_from_schema
         from node.tables import code_hints
 
         if model not in (None, *DRAFTABLE):

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session
-from node.app.common.timestamps import DAY_MS
 from node.app.daemon.applicants import Applicant, Applicants
 from node.app.folder.creation import install_network, keep_cards, open_join_port
 from node.app.folder.settings import Folder
@@ -18,6 +17,7 @@ from node.app.formats.invites import DAYS_MAX, Invite, InviteError, code_of, inv
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import LinkError
 from node.base.types import Card, GenesisBody, PublicKey, chain_id, is_org_id
+from node.common.timestamps import DAY_MS
 from node.edge.storage import FileError, check_card, read_card, read_genesis
 from node.operator import DaemonUnreachable
 

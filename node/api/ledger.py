@@ -10,11 +10,11 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin import backup
 from node.app.admin.audit import gather
-from node.app.common.versions import installed_cel_version
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder
-from node.app.formats.prooffile import key_bytes, proof_text
 from node.base.types import CertifiedBlock, Genesis, Height, OrgId, Receipt, data_owner, final_votes
+from node.common.versions import installed_cel_version
+from node.documents.prooffile import key_bytes, proof_text
 from node.edge.storage import SqliteReader, read_genesis
 from node.ledger.audit import Audit, Subject
 from node.ledger.contracts import membership, sharing

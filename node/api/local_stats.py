@@ -25,7 +25,7 @@ from node.api.session import Session, run_in_thread
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
-from node.app.formats.studyfile import read_study_file
+from node.authoring.files.studyfile import read_study_file
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
 

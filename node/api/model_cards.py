@@ -11,9 +11,9 @@ from node.api.errors import InvalidArgument
 from node.api.models import Models
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
-from node.app.formats import modelcard
-from node.app.formats.modelcard import ModelCardError, VerifiedCard
 from node.base.types import Digest
+from node.documents import modelcard
+from node.documents.modelcard import ModelCardError, VerifiedCard
 from node.edge.storage import SqliteReader, read_genesis
 from node.engine.training.files import model_path
 from node.learning.spec.job import JobSpec

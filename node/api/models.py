@@ -19,9 +19,9 @@ from node.api.model_files import excluded_tensors, local_tensors, read_model_fil
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
-from node.app.formats.job_forms import form_of
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
+from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.read_hints import code_hints
 from node.base.table_formats import TABLE_KINDS

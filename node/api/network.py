@@ -10,11 +10,11 @@ from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
 from node.api.session import Question, Session
 from node.api.shapes import Membership, Motion
-from node.app.common.versions import installed_cel_version
 from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
+from node.common.versions import installed_cel_version
 from node.edge.storage import read_card
 from node.ledger import protocol
 from node.ledger.contracts import membership

@@ -8,9 +8,9 @@ from pathlib import Path
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import OutputFile, Outputs
-from node.app.common.units import counted
 from node.app.folder.program_files import job_outputs
 from node.app.folder.settings import Folder
+from node.common.units import counted
 from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.operator import DaemonUnreachable
 from node.programs.output import printable

@@ -8,8 +8,8 @@ from difflib import get_close_matches
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
-from node.app.common.budgets import further_jobs, largest_epsilon
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
+from node.common.budgets import further_jobs, largest_epsilon
 from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of

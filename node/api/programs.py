@@ -12,11 +12,11 @@ from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import read_toml
-from node.app.formats.program_table import source_fields
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
+from node.authoring.files.jobfile import read_toml
+from node.authoring.files.program_table import source_fields
 from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
@@ -244,7 +244,7 @@ def _read(file: Path) -> str:
 
 def _draft_recipe(data: Path, label: str) -> dict[str, Any]:
     """Infer a recipe from a table."""
-    from node.app.jobs.draft import draft_from_rows
+    from node.authoring.drafts.job import draft_from_rows
 
     text = draft_from_rows(data, label).text(source=data.name, out="job.toml", name="A trial", purpose="a trial")
     recipe: dict[str, Any] = read_toml(text)["recipe"]

@@ -4,7 +4,7 @@ from node.api.arguments import check_reason, parse_digest, parse_operation, requ
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request
-from node.app.formats.checks.data import request_problems
+from node.authoring.files.checks.data import request_problems
 from node.base.types import Digest
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics

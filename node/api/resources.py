@@ -11,10 +11,10 @@ from node.api.arguments import check_reason, parse_org, require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Lease, Lending
-from node.app.common.units import duration_ms, rate_mbit_s, size_mb
-from node.app.formats.checks.compute import lease_problems, length_problems, offer_problems
-from node.app.formats.protection_tables import UPGRADE
+from node.authoring.files.checks.compute import lease_problems, length_problems, offer_problems
+from node.authoring.files.protection_tables import UPGRADE
 from node.base.errors import describe_errors
+from node.common.units import duration_ms, rate_mbit_s, size_mb
 from node.ledger.contracts.resources import (
     BANDWIDTH_MBIT_S_MIN,
     BANDWIDTH_SINCE,

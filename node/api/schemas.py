@@ -9,7 +9,7 @@ from node.api.arguments import parse_org
 from node.api.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
-from node.app.formats.schemafile import draft_text, read_schema_file
+from node.authoring.files.schemafile import draft_text, read_schema_file
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import Outcome, topics
 

@@ -23,7 +23,7 @@ from node.ledger.contracts import studies
 from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
 
 if TYPE_CHECKING:
-    from node.app.formats.studyfile import StudyFile
+    from node.authoring.files.studyfile import StudyFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Studies:
 
     async def file(self, study: str = "") -> str:
         """Return a study's file, to edit for `amend`."""
-        from node.app.formats.studyfile import study_text
+        from node.authoring.files.studyfile import study_text
 
         return study_text(_file_of(await self.get(study)))
 
@@ -92,7 +92,7 @@ class Studies:
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.drafting import draft_plan
-        from node.app.formats.studyfile import new_study, study_text
+        from node.authoring.files.studyfile import new_study, study_text
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
@@ -106,7 +106,7 @@ class Studies:
 
         The outcome's `id` is the study's. Raises `StudyFileError` if the file is invalid.
         """
-        from node.app.formats.studyfile import read_study_file
+        from node.authoring.files.studyfile import read_study_file
 
         terms = await self._terms(read_study_file(Path(file)), None)
         return await self._session.submit(studies.CONTRACT, "propose", terms)
@@ -237,8 +237,8 @@ class Studies:
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
-        from node.app.formats.plan_changes import changes
-        from node.app.formats.studyfile import read_study_file
+        from node.authoring.files.plan_changes import changes
+        from node.authoring.files.studyfile import read_study_file
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
@@ -338,7 +338,7 @@ class Studies:
 
     async def _renewed(self, study: Study) -> "StudyFile":
         """The study without former members, and with a new expiry if that has passed."""
-        from node.app.formats.studyfile import TERM
+        from node.authoring.files.studyfile import TERM
 
         file, members = _file_of(study), await self._session.require_members(())
         return file.model_copy(
@@ -395,7 +395,7 @@ class Studies:
 
 def _file_of(study: Study) -> "StudyFile":
     from node.analytics.spec.plan import encode_plan
-    from node.app.formats.studyfile import from_terms
+    from node.authoring.files.studyfile import from_terms
 
     return from_terms(
         studies.StudyTerms(

@@ -10,8 +10,8 @@ from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
 from node.api.study_choice import short
-from node.app.common.timestamps import iso
-from node.app.common.units import counted
+from node.common.timestamps import iso
+from node.common.units import counted
 
 _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")

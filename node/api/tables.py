@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
-from node.app.formats.schemafile import read_schema_file
+from node.authoring.files.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn

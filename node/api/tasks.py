@@ -10,9 +10,9 @@ from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
-from node.app.common.units import counted
 from node.app.folder.settings import Folder
 from node.base.types import Digest, data_owner
+from node.common.units import counted
 from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX

@@ -10,9 +10,9 @@ from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.audit_wording import display_text
-from node.app.common.terminal import text_column
-from node.app.formats.auditfile import audit_text, readable_audit
 from node.cli.basics import Json, console, print_json, print_table, print_text, write_out
+from node.common.terminal import text_column
+from node.documents.auditfile import audit_text, readable_audit
 from node.ledger.audit import Audit, joined
 
 

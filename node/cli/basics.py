@@ -11,10 +11,10 @@ from typing import Annotated, Any
 import typer
 from rich.table import Table
 
-from node.app.common.terminal import plain_console
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.base.text import is_text
+from node.common.terminal import plain_console
 
 console = plain_console()
 if not console.is_terminal:

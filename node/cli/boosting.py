@@ -4,10 +4,10 @@ import math
 from typing import Final
 
 from node.api.shapes import Boosting, Job
-from node.app.common.units import counted
 from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_losses, round_count
 from node.cli.basics import print_table
 from node.cli.metrics import local_metric_rows, number
+from node.common.units import counted
 
 LINES_MAX: Final = 20
 """How many of a job's rounds `job watch` prints after the first."""

@@ -9,18 +9,18 @@ import typer
 
 from node.api import Member
 from node.api.contracts import FailedCases, InvalidContract, Tested
-from node.app.common.timestamps import iso
-from node.app.common.units import counted
 from node.base.types import is_data_name
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint
+from node.common.timestamps import iso
+from node.common.units import counted
 from node.ledger.contracts.rules import VARIABLES
 
 if TYPE_CHECKING:
     # Imported only in the functions that use it, because building the file's schema takes time.
-    from node.app.formats.rules.cases import CaseResult
-    from node.app.formats.rules.rulesfile import FileProblem
+    from node.authoring.files.rules.cases import CaseResult
+    from node.authoring.files.rules.rulesfile import FileProblem
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -46,7 +46,7 @@ def new(
 
     Example: lepton contract new patients-access.toml --template by-requester --data patients
     """
-    from node.app.formats.rules.templates import TEMPLATES, template_text
+    from node.authoring.files.rules.templates import TEMPLATES, template_text
 
     if template is None:
         print_table("Templates", ["template", "who gets access"], list(TEMPLATES.items()))

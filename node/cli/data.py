@@ -11,7 +11,6 @@ import typer
 from node.api import Member, Outcome
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
-from node.app.common.units import counted
 from node.cli import access, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
@@ -29,6 +28,7 @@ from node.cli.daemon import print_truncation_hint
 from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
+from node.common.units import counted
 from node.edge.vault import OrphanCleanup
 
 commands = typer.Typer(

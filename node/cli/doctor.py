@@ -9,10 +9,10 @@ from rich.table import Table
 from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
-from node.app.common.units import counted
 from node.app.folder.settings import SettingsError
 from node.cli.basics import CommandError, Json, console, print_json, sanitize
 from node.cli.status import peers_table
+from node.common.units import counted
 
 CANNOT_RUN = 2
 _COLOURS = {Severity.OK: "green", Severity.NOTE: "cyan", Severity.WARNING: "yellow", Severity.PROBLEM: "bold red"}

@@ -7,12 +7,12 @@ from typing import Annotated
 import typer
 from rich.text import Text
 
-from node.app.common.terminal import plain_console
-from node.app.common.units import counted
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.common.terminal import plain_console
+from node.common.units import counted
 from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ml.metrics import C_INDEX, format_metric

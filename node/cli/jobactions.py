@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from node.api import Member, Outcome
-from node.app.formats.jobfile import DEADLINE_MS
+from node.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder
 from node.cli.common import call_member, publish
 from node.cli.draft_options import Missing, ReadAs, Real

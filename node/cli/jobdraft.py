@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from node.api import Member
-from node.app.jobs.draft_program import require_replaceable
-from node.app.jobs.draft_templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
+from node.authoring.drafts.program import require_replaceable
+from node.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
 from node.cli.common import call_member
 from node.cli.draft_options import (
@@ -32,7 +32,7 @@ from node.ledger.contracts.training import PARTICIPANTS_MAX
 
 if TYPE_CHECKING:
     # For annotations only: loads pyarrow.
-    from node.app.jobs.draft_columns import Input
+    from node.authoring.drafts.columns import Input
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +165,7 @@ def _from_table(
     epsilon: float | None,
 ) -> None:
     # Imported lazily: loads pyarrow.
-    from node.app.jobs.draft import require_options
+    from node.authoring.drafts.job import require_options
 
     if model is not None:
         require_options(DRAFTABLE[model], event=event, epsilon=epsilon)
@@ -213,7 +213,7 @@ def _from_script(target: _Target, script: Path, data: Path | None, words: list[s
     if data is None:
         raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
     # Imported lazily: loads torch.
-    from node.app.jobs.script import draft_script
+    from node.authoring.drafts.script import draft_script
 
     out = target.out
     draft = draft_script(
@@ -236,7 +236,7 @@ def _from_flower(
     node_config: Sequence[str],
 ) -> None:
     # Imported lazily: loads torch.
-    from node.app.jobs.flower import draft_flower
+    from node.authoring.drafts.flower import draft_flower
 
     out = target.out
     draft = draft_flower(

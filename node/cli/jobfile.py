@@ -10,16 +10,16 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
 from node.api.jobs import Tried
-from node.app.common.disclosures import LEARN_HISTOGRAMS
-from node.app.common.terminal import text_column
-from node.app.common.units import counted
-from node.app.formats.job_forms import form_of
-from node.app.formats.protection_tables import AUTO_PARTICIPANTS_MIN
+from node.authoring.files.job_forms import form_of
+from node.authoring.files.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.base.limits import GROUP_IDS
 from node.cli.basics import Json, console, print_json, print_table
 from node.cli.common import call_member
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.table import print_notes
+from node.common.disclosures import LEARN_HISTOGRAMS
+from node.common.terminal import text_column
+from node.common.units import counted
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe

@@ -8,10 +8,10 @@ from typing import Any
 import typer
 
 from node.api import Member
-from node.app.common.budgets import NOT_CHARGED
 from node.app.jobs.protections import TOPICS
 from node.cli.basics import CommandError, print_note, print_table
 from node.cli.common import interruptible
+from node.common.budgets import NOT_CHARGED
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import waived_protections
 from node.ml.ports import LearnerError

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from node.app.common.units import counted
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.common.units import counted
 from node.operator.shapes import Job, JobSummary, Status
 
 UPGRADE_ADVICE = (

@@ -4,13 +4,13 @@ import json
 from typing import Any
 
 from node.api.shapes import Job
-from node.app.common.units import counted
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.terms import describe_terms
 from node.cli.basics import print_table
 from node.cli.boosting import activity
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
+from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading
 

@@ -11,7 +11,6 @@ import typer
 
 from node.api import Outcome
 from node.app.admin.key_rotation import NextCard
-from node.app.common.units import counted
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Settings, read_settings
 from node.cli.basics import CommandError, Json, print_json, print_table, print_text
@@ -24,6 +23,7 @@ from node.cli.common import (
     report,
 )
 from node.cli.join import send_card
+from node.common.units import counted
 from node.edge.storage import change_passphrase, read_card, read_passphrase
 
 commands = typer.Typer(no_args_is_help=True, help="Manage this member's keys, addresses and passphrase.")

@@ -12,7 +12,6 @@ import typer
 from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
-from node.app.common.units import counted
 from node.app.jobs.progress import loss_name
 from node.cli.basics import Json, console, print_json, print_note, print_table, sanitize, write_out
 from node.cli.common import call_member
@@ -22,6 +21,7 @@ from node.cli.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.metrics import number
 from node.cli.model_card import card
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading, describe_privacy
 from node.learning.trees.objectives import child_weight_of

@@ -7,14 +7,14 @@ from typing import Annotated
 
 import typer
 
-from node.app.common.units import counted
-from node.app.common.versions import installed_cel_version
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
 from node.app.folder.settings import Folder
 from node.base.types import Parameters, chain_id
 from node.cli import join, membership
 from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
+from node.common.units import counted
+from node.common.versions import installed_cel_version
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
 
 commands = typer.Typer(no_args_is_help=True, help="Found or join a network, and vote on its membership.")

@@ -4,9 +4,9 @@ from typing import Annotated
 
 import typer
 
-from node.app.common.budgets import further_jobs
 from node.cli.basics import CommandError, Json, Yes, print_json, print_table, print_text
 from node.cli.common import call_member, publish
+from node.common.budgets import further_jobs
 from node.learning.spec.privacy import describe_unit
 from node.operator.privacy_shapes import JobUse, PrivacyBudget
 

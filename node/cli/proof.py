@@ -8,15 +8,15 @@ from typing import Annotated
 import typer
 
 from node.api.audit_wording import display_text
-from node.app.common.units import counted
-from node.app.formats.auditfile import FORMAT as AUDIT_FORMAT
-from node.app.formats.auditfile import audit_in, check_readable, readable_audit
-from node.app.formats.prooffile import proof_in, read_proof_json, readable
 from node.cli.audit import show_audit
 from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text, sanitize, write_out
 from node.cli.common import call_member
 from node.cli.model_card import is_html, show_verified_card
 from node.cli.result_page import is_result_page, show_verified_result
+from node.common.units import counted
+from node.documents.auditfile import FORMAT as AUDIT_FORMAT
+from node.documents.auditfile import audit_in, check_readable, readable_audit
+from node.documents.prooffile import proof_in, read_proof_json, readable
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof

@@ -6,11 +6,11 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Lease, Offer
-from node.app.common.units import counted, format_duration, format_mb
 from node.app.folder.settings import read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_table
 from node.cli.common import call_member, publish
 from node.cli.top import top
+from node.common.units import counted, format_duration, format_mb
 
 commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
 commands.command()(top)

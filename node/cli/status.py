@@ -7,11 +7,11 @@ from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.open_studies import awaiting_approval
-from node.app.common.units import counted
 from node.app.jobs.progress import pooled_losses
 from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
 from node.cli.daemon import call_daemon
 from node.cli.jobstatus import NOT_AN_OUTAGE
+from node.common.units import counted
 from node.operator import DaemonRefused, OperatorClient
 from node.operator.shapes import Status
 

@@ -9,11 +9,11 @@ import typer
 
 from node.api import Member, Outcome
 from node.api.shapes import QuerySummary, Study
-from node.app.common.timestamps import iso
 from node.cli.basics import CommandError, Json, Yes, print_json, print_note, print_table, print_text, write_out
 from node.cli.common import call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
+from node.common.timestamps import iso
 
 StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
 OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
@@ -319,7 +319,7 @@ def _print_plan(study: Study) -> None:
     from node.analytics.spec.plan import Cohort
     from node.api.study_choice import plan_of
     from node.api.study_text import term_rows
-    from node.app.formats.plan_changes import cohort_rows, column_rows
+    from node.authoring.files.plan_changes import cohort_rows, column_rows
 
     print_table(study["name"], ["", ""], term_rows(study))
     if study["plan"] is None:

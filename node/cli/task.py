@@ -13,12 +13,12 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress
 from node.api import Member, Question
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
-from node.app.common.terminal import text_column
-from node.app.common.units import counted
 from node.app.folder.settings import read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize
 from node.cli.common import call_member, publish, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
+from node.common.terminal import text_column
+from node.common.units import counted
 
 commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
 

@@ -4,13 +4,13 @@ from typing import Annotated
 
 import typer
 
-from node.app.common.timestamps import iso
-from node.app.common.units import counted
 from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.web_users import DAY_S, WebUsers
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
+from node.common.timestamps import iso
+from node.common.units import counted
 
 DAYS = 7
 

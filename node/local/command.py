@@ -14,11 +14,11 @@ from typing import Any
 from rich.console import Console
 
 import node
-from node.app.common.terminal import plain_console
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
+from node.common.terminal import plain_console
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_files, program_output
 from node.local.drafted import keep_draft

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
-from node.app.formats.job_forms import form_of
+from node.authoring.files.job_forms import form_of
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE, canonical_json

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from node.app.common.terminal import plain_console
-from node.app.jobs.flower import draft_flower
+from node.authoring.drafts.flower import draft_flower
+from node.common.terminal import plain_console
 from node.local.drafted import drafted_scenario
 from node.local.plan import Scenario
 from node.local.screen import print_line

@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.app.folder.data_links import link_folder
-from node.app.formats.jobfile import JobFile, read_job_file, with_program
-from node.app.formats.program_table import ProgramTable
+from node.authoring.files.jobfile import JobFile, read_job_file, with_program
+from node.authoring.files.program_table import ProgramTable
 from node.base.limits import GROUP_IDS
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id

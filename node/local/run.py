@@ -7,11 +7,11 @@ from pathlib import Path
 
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import read_proposal
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.proposal import ready_to_propose
 from node.app.jobs.protections import TOPICS
 from node.app.tasks.allowlist import Programs
+from node.authoring.files.jobfile import read_proposal
 from node.base.types import Digest
 from node.learning.spec.job import JobSpec
 from node.local.plan import Share

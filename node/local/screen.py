@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TimeElapsedColumn
 from rich.table import Column, Table
 
-from node.app.common.terminal import text_column
+from node.common.terminal import text_column
 from node.local.comparison import Comparison
 from node.ml.metrics import Evaluation, format_metric
 from node.ml.selection import Selection

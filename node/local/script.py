@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from node.app.common.terminal import plain_console
 from node.app.folder.settings import Folder
-from node.app.jobs.script import draft_script
+from node.authoring.drafts.script import draft_script
 from node.base.types import Digest
+from node.common.terminal import plain_console
 from node.engine.training.files import read_finished
 from node.local.drafted import drafted_scenario
 from node.local.plan import Scenario

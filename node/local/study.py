@@ -13,7 +13,7 @@ from node.analytics.data.choices import NO_CHOICES, Choices, parse_choices
 from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_columns, suspected_codes
 from node.analytics.spec.plan import CategoricalColumn, Plan
-from node.app.formats.studyfile import StudyFile, new_study, study_text
+from node.authoring.files.studyfile import StudyFile, new_study, study_text
 from node.base.codec import encode
 from node.base.table_formats import TABLE_KINDS
 from node.learning.data.table import read_table

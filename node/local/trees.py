@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from node.app.jobs.draft_trees import PATIENCE
+from node.authoring.drafts.trees import PATIENCE
 from node.learning.spec.families import TREES
 from node.learning.spec.trees import Trees
 from node.local.plan import Scenario

@@ -23,10 +23,10 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response, Stream
 from node.api import Member
 from node.api.audit_wording import display_text
 from node.api.study_text import query_text
-from node.app.common.timestamps import iso
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
+from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of

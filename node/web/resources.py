@@ -5,7 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
-from node.app.common.units import format_duration, format_mb
+from node.common.units import format_duration, format_mb
 from node.web.pages import PageData
 from node.web.sessions import is_read_only
 

@@ -14,7 +14,7 @@ import pytest
 import pytest_asyncio
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.base.codec import decode, encode
 from node.base.types import FIRST_HEIGHT, Digest, PeerMessage, Proposal
 from node.edge.storage import FileVoteLog, SqliteReader

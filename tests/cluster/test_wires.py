@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.app.folder.settings import read_settings
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.ledger.protocol import LATEST
 from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.soak.wires import Wires

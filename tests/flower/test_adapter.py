@@ -13,8 +13,8 @@ import pytest
 import torch
 from torch import nn
 
-from node.app.formats.jobfile import JobFile
-from node.app.jobs.flower import draft_flower
+from node.authoring.drafts.flower import draft_flower
+from node.authoring.files.jobfile import JobFile
 from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported

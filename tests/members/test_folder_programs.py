@@ -11,8 +11,8 @@ import pytest
 from node.api import Member
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.program_files import shared_store
-from node.app.formats.jobfile import with_program
 from node.app.tasks.allowlist import ProgramRefused
+from node.authoring.files.jobfile import with_program
 from node.base.ports import PeerRefused
 from node.base.types import Digest, OrgId
 from node.core.transfer import ChunkSource

@@ -6,7 +6,7 @@ import re
 import numpy as np
 import pytest
 
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState

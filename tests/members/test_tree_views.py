@@ -9,13 +9,13 @@ import pytest
 from node.api import Member
 from node.api.model_cards import verify_card
 from node.app.admin.daemon_status import daemon_info
-from node.app.common.disclosures import LEARN_HISTOGRAMS
 from node.app.daemon.metrics import _quality
 from node.app.folder.program_files import job_outputs
 from node.cli.boosting import print_losses
 from node.cli.jobterms import print_job
 from node.cli.jobwatch import _watch_until_ended
 from node.cli.status import _status_rows
+from node.common.disclosures import LEARN_HISTOGRAMS
 from node.learning.spec.modelfile import open_forest
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from node.app.formats.jobfile import read_proposal
-from node.app.jobs.script import draft_script
+from node.authoring.drafts.script import draft_script
+from node.authoring.files.jobfile import read_proposal
 from node.base.machine import memory_file, seal_memory_file
 from node.base.types import OrgId
 from node.learning.worker.learner import ProcessLearner

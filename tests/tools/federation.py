@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.base.types import ZERO_DIGEST
 from node.core.averaging.fedavg import Dither, apply_sums, flat
 from node.core.averaging.sum import Layout, Total, reduce_range

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from node.app.formats.modelcard import OwnResults, write_card
 from node.base.types import CertifiedHeader, Digest
+from node.documents.modelcard import OwnResults, write_card
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing

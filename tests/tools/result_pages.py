@@ -20,15 +20,15 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, encode_state, salt_line
-from node.app.formats.result_page import write_page
 from node.base.codec import encode
+from node.documents.result_page import write_page
 from node.ledger.contracts import studies
 from node.ledger.contracts import training as t
 from node.testing.signing import verify_hash
 from tests.tools.model_cards import ORGS, Story, sha256
 from tests.tools.study_bench import DAY_MS, KEY
 
-RECORDED = Path(__file__).parents[1] / "unit" / "app" / "formats" / "results"
+RECORDED = Path(__file__).parents[1] / "unit" / "documents" / "results"
 ANALYST, *OWNERS = ORGS
 ROWS = 120
 PLAN = parse_plan(

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.app.common.versions import installed_cel_version
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
@@ -14,6 +13,7 @@ from node.base.codec import DecodeError
 from node.base.crypto import verify
 from node.base.ports import NewBase
 from node.base.types import FIRST_HEIGHT, CertifiedBlock, Genesis, Height, chain_id, header_digest
+from node.common.versions import installed_cel_version
 from node.edge.storage import (
     FileDamaged,
     FrameKind,

@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import assert_never
 
-from node.app.common.timestamps import DAY_MS
 from node.app.folder.settings import SettingsError
 from node.base.crypto import Ed25519Signer
 from node.base.types import Card, CardBody, PublicKey, Signature, endorsement_signing_bytes
+from node.common.timestamps import DAY_MS
 from node.edge.storage import (
     FileMissing,
     KeyName,

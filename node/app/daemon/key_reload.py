@@ -14,11 +14,11 @@ from typing import Any, Protocol
 
 import structlog
 
-from node.app.common.timestamps import DAY_MS
-from node.app.common.units import counted
 from node.base.codec import encode
 from node.base.ports import StateReader, Writes
 from node.base.types import Card, Height, OrgId, PublicKey, Signature
+from node.common.timestamps import DAY_MS
+from node.common.units import counted
 from node.edge.storage import (
     FileError,
     FileSealer,

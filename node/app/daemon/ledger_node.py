@@ -9,7 +9,6 @@ from functools import partial
 
 import structlog
 
-from node.app.common.versions import installed_cel_version
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.key_reload import Renewal
@@ -23,6 +22,7 @@ from node.app.folder.settings import Folder, Settings
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
+from node.common.versions import installed_cel_version
 from node.edge.storage import FileVoteLog, LastNonce, MemberKeys, SnapshotFiles, SqliteStore, make_private_folder
 from node.edge.telemetry import SystemEntropy
 from node.engine.capability import Capability

@@ -15,13 +15,13 @@ from prometheus_client import CollectorRegistry, ProcessCollector, start_http_se
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from node.app.common.timestamps import now_ms
 from node.app.daemon.handlers import Backend
 from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, public_loss, remaining_items
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
 from node.base.types import Card, Height, OrgId, final_votes
+from node.common.timestamps import now_ms
 from node.engine.capability import Capability
 from node.engine.containment import FatalError
 from node.engine.tasks import TaskStore

@@ -5,9 +5,9 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from node.app.common.timestamps import DAY_MS
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id
+from node.common.timestamps import DAY_MS
 from node.edge.storage import (
     PRIVATE_MODE,
     PUBLIC_MODE,

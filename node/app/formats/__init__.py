@@ -1,1 +1,1 @@
-"""Files that users write or exchange: jobs, schemas, rules, invites, audits and proofs."""
+"""Text that members exchange outside the ledger."""

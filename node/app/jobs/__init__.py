@@ -1,1 +1,1 @@
-"""Drafts, proposes and continues training jobs."""
+"""A member's training jobs: proposes, continues and describes them."""

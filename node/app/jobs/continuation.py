@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from node.app.folder.settings import Folder
-from node.app.formats.jobfile import JobFileError
-from node.app.formats.tree_job import sums_of
 from node.app.jobs.stored_model import require_job_model
+from node.authoring.files.jobfile import JobFileError
+from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start

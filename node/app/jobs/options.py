@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any, cast
 
-from node.app.formats.jobfile import FILE_TERMS
-from node.app.formats.protection_tables import aggregation_as_json, aggregation_from_json
+from node.authoring.files.jobfile import FILE_TERMS
+from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
 from node.ledger.contracts.training import JobOptions, JobView
 from node.operator import shapes
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from node.app.common.units import counted
+from node.common.units import counted
 from node.ml.metrics import format_metric
 from node.operator import shapes
 

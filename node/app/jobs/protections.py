@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.app.common.disclosures import (
+from node.common.disclosures import (
     LEARN_CATEGORIES,
     LEARN_HISTOGRAMS,
     LEARN_ROWS,

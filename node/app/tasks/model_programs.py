@@ -12,8 +12,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-from node.app.formats.jobfile import read_job_file, with_program
 from node.app.tasks.builtin import inputs
+from node.authoring.files.jobfile import read_job_file, with_program
 from node.base.work import WorkProgram
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model

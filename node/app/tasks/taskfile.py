@@ -16,21 +16,21 @@ from typing import Annotated, Any
 import pyarrow as pa
 from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 
-from node.app.common.units import duration_ms, size_mb
 from node.app.folder.settings import Folder, read_settings
-from node.app.formats.checks.compute import task_problems
-from node.app.formats.job_forms import form_of
-from node.app.formats.jobfile import read_job_file
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
 from node.app.tasks.model_programs import model_source, wrapper
+from node.authoring.files.checks.compute import task_problems
+from node.authoring.files.job_forms import form_of
+from node.authoring.files.jobfile import read_job_file
 from node.base.errors import ExplainedError, describe_errors
 from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
+from node.common.units import duration_ms, size_mb
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,

@@ -20,7 +20,7 @@ from statistics import mean
 import pyarrow as pa
 from rich.console import Console
 
-from node.app.jobs.draft import draft_from_rows
+from node.authoring.drafts.job import draft_from_rows
 from node.base.errors import EXPLAINED
 from node.learning.data.codes import suspected_codes
 from node.learning.data.split import write_table

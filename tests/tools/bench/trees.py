@@ -32,7 +32,7 @@ import pyarrow as pa
 from pyarrow import parquet
 from rich.console import Console
 
-from node.app.jobs.draft import draft_from_rows
+from node.authoring.drafts.job import draft_from_rows
 from node.base.types import Digest, OrgId
 from node.learning.data.rows import Rows
 from node.learning.spec.families import TREES

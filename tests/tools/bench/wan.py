@@ -23,7 +23,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from node.app.folder.settings import read_settings, write_settings
-from node.app.formats.jobfile import DEADLINE_MS
+from node.authoring.files.jobfile import DEADLINE_MS
 from node.base.types import Digest
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import TrainingRound

@@ -7,9 +7,9 @@ from pydantic import BaseModel
 from node.analytics.spec import plan
 from node.api import resources
 from node.app.folder import settings
-from node.app.formats import jobfile, program_table, protection_tables, schemafile, studyfile
-from node.app.formats.rules import rulesfile
 from node.app.tasks import taskfile
+from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
+from node.authoring.files.rules import rulesfile
 from node.learning.spec import columns, recipe, trees
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown

@@ -4,7 +4,7 @@ import pytest
 
 from node.api import Member
 from node.api.programs import functions_in
-from node.app.jobs.flower import _ENTRY
+from node.authoring.drafts.flower import _ENTRY
 from node.ml.ports import LearnerError
 
 SOURCE = """

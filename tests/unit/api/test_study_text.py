@@ -1,6 +1,6 @@
 """What an owner is shown of an amendment."""
 
-from node.app.formats.plan_changes import changes
+from node.authoring.files.plan_changes import changes
 from tests.tools.site_tables import NUMERIC, plan_of
 
 

@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from node.api.contracts import InvalidContract
-from node.app.formats.rules.errors import RulesFileError
+from node.authoring.files.rules.errors import RulesFileError
 from node.cli.basics import CommandError
 from node.cli.main import lepton
 

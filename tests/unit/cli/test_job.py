@@ -9,9 +9,9 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Outcome
-from node.app.common.terminal import plain_console
 from node.cli.jobwatch import _command_for_model, _progress
 from node.cli.main import lepton
+from node.common.terminal import plain_console
 from node.operator import DaemonUnreachable
 
 JOB = {

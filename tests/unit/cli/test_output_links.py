@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Member
-from node.app.formats.jobfile import read_job_file, with_program
+from node.authoring.files.jobfile import read_job_file, with_program
 from node.base.errors import EXPLAINED
 from node.base.output_links import require_no_output_link
 from node.cli.main import lepton

@@ -11,7 +11,7 @@ import pyreadstat
 import pytest
 from typer.testing import CliRunner
 
-from node.app.formats.schemafile import read_schema_file
+from node.authoring.files.schemafile import read_schema_file
 from node.cli.main import lepton
 from node.local.plan import member_names, partition_rows, read_scenario
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from typer.testing import CliRunner
 
-from node.app.jobs.draft import TREES_ROWS_MIN
+from node.authoring.drafts.job import TREES_ROWS_MIN
 from node.cli.basics import console
 from node.cli.main import lepton
 

@@ -11,13 +11,13 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.admin.audit import gather
-from node.app.formats.auditfile import audit_in, audit_text, check_readable, readable_audit
-from node.app.formats.prooffile import ProofFileError, read_proof_json
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction
 from node.cli.main import lepton
 from node.cli.proof import merge_audit_parts, show_verified
+from node.documents.auditfile import audit_in, audit_text, check_readable, readable_audit
+from node.documents.prooffile import ProofFileError, read_proof_json
 from node.edge.storage import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
 from node.ledger.audit import Audit, ProvenEntry, Subject, claims, joined, rows, verify_audit

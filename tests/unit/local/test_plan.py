@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import node
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
 from node.local.command import SpawnOptions, clusters_folder, spawn
 from node.local.plan import member_names, partition_rows, read_scenario, scenario_names, write_job

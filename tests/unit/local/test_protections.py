@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from node.app.formats.jobfile import JobFileError, read_proposal
+from node.authoring.files.jobfile import JobFileError, read_proposal
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import Rule
 from node.ledger.protocol import LATEST

@@ -12,7 +12,7 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
-from node.app.jobs.draft import draft_from_rows
+from node.authoring.drafts.job import draft_from_rows
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.rows import MISSING
 from node.learning.data.summary import summarize

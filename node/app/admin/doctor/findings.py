@@ -14,8 +14,8 @@ from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.admin.doctor.sources import sources
-from node.app.common.timestamps import DAY_MS
-from node.app.common.units import counted
+from node.common.timestamps import DAY_MS
+from node.common.units import counted
 
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20

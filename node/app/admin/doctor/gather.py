@@ -21,8 +21,6 @@ from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.sandbox import probe_sandbox
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.admin.doctor.sources import probe_sources
-from node.app.common.timestamps import DAY_MS
-from node.app.common.versions import installed_cel_version
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, SettingsError, read_settings
@@ -30,6 +28,8 @@ from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
 from node.base.types import Card, CardBody, Height, OrgId
+from node.common.timestamps import DAY_MS
+from node.common.versions import installed_cel_version
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
 from node.edge.storage.identity import EVERY_INTERFACE
 from node.edge.storage.keys import KEYS_FOLDER, key_path

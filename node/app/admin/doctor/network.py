@@ -7,7 +7,7 @@ from node.app.admin.daemon_status import PeerInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.common.units import counted
+from node.common.units import counted
 
 CLOCK_MS_OFF = 1_000
 CERTIFICATE_REFUSED = "Socket closed"

@@ -8,7 +8,6 @@ from contextlib import closing, suppress
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import LookupInfo, OutboundInfo, Snapshot, TunnelInfo
-from node.app.common.units import counted
 from node.app.daemon.members import LedgerMembers
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.proxy import read_proxy
@@ -16,6 +15,7 @@ from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.addresses import is_address
 from node.base.codec import DecodeError
 from node.base.ports import LinkError
+from node.common.units import counted
 from node.edge.storage import FileError, SqliteReader, StoreError, read_genesis
 from node.edge.transport import ProxyDenied, ProxyLoginFailed, ProxyUnreachable, Router, host_of
 from node.engine.duties import links_needed

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.common.units import counted
+from node.common.units import counted
 
 ROUNDS_USUAL = 1
 """One extra round is normal when its proposer is offline; more indicate a fault."""

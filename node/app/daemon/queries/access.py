@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from node.app.common.timestamps import iso, now_ms
 from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
+from node.common.timestamps import iso, now_ms
 from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, grant_refusal, store
 from node.ledger.contracts.contract import View, view

@@ -1,9 +1,9 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
-from node.app.common.timestamps import iso, now_ms
 from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest
+from node.common.timestamps import iso, now_ms
 from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view

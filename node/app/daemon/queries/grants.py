@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from node.app.common.timestamps import now_ms
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, newest_requests
 from node.base.codec import decode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.common.timestamps import now_ms
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, State, store
 from node.ledger.contracts.contract import view

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any, assert_never, cast
 
-from node.app.common.timestamps import iso
 from node.app.formats.invites import code_of
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import MemberSet, OrgId
+from node.common.timestamps import iso
 from node.edge.storage import readable_card
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import View, view

@@ -5,11 +5,11 @@ import math
 from collections.abc import Iterator
 from itertools import chain, islice
 
-from node.app.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit

@@ -2,9 +2,9 @@
 
 import shlex
 
-from node.app.common.timestamps import iso, now_ms
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.common.timestamps import iso, now_ms
 from node.core.tasks import refusals
 from node.ledger.contracts import access, resources, sharing, tasks
 from node.ledger.contracts.contract import View, view

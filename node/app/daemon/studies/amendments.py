@@ -7,10 +7,10 @@ from typing import Any
 from node.analytics.data.choices import Choices, option
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import Plan
-from node.app.common.timestamps import iso
-from node.app.formats.plan_changes import changes
+from node.authoring.files.plan_changes import changes
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.common.timestamps import iso
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.app.formats.job_forms import form_of
-from node.app.formats.jobfile import read_job_file
-from node.app.formats.program_table import source_fields
+from node.authoring.files.job_forms import form_of
+from node.authoring.files.jobfile import read_job_file
+from node.authoring.files.program_table import source_fields
 from node.base.errors import ExplainedError
 from node.base.table_formats import TABLE_KINDS
 from node.learning.spec.families import family_of

@@ -4,13 +4,13 @@ from typing import get_args
 
 import pytest
 
-from node.app.common.timestamps import iso
 from node.app.daemon.queries import read
 from node.app.daemon.queries.ids import MATCHES_MAX
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId, Signature, Statement, VoteKind, statement_signing_bytes
+from node.common.timestamps import iso
 from node.ledger.contracts import membership, schemas
 from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant
 from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app.formats.protection_tables import aggregation_as_json, aggregation_from_json
 from node.app.jobs.protections import describe, privacy_as_json
+from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
 from node.ledger.contracts.training import Aggregation, Rule
 from node.ml.accounting import cost_of
 

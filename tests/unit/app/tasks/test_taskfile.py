@@ -3,10 +3,10 @@
 import pytest
 
 from node.api import Member
-from node.app.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
+from node.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.recipe import Program

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from node.app.formats.jobfile import read_proposal
+from node.authoring.files.jobfile import read_proposal
 from node.engine.training.algorithms import algorithm_of
 from node.learning.spec import size
 from node.ledger.contracts.training import JobState

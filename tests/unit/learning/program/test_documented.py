@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.app.formats.jobfile import with_program
+from node.authoring.files.jobfile import with_program
 from node.learning.data.examples import read_rows
 from node.learning.evaluation.dry_run import try_job
 from node.learning.program.instance import restart_program

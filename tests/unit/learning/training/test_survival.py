@@ -8,8 +8,8 @@ import onnxruntime
 import pytest
 import torch
 
-from node.app.formats.jobfile import terms_from_file
-from node.app.jobs.draft import JobDraftError, draft_from_rows
+from node.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.authoring.files.jobfile import terms_from_file
 from node.base.types import OrgId
 from node.learning.backends import export_model
 from node.learning.data.examples import read_rows

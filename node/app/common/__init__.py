@@ -1,1 +1,0 @@
-"""Small helpers that all of `node.app` uses: units, timestamps and package versions."""

@@ -1,0 +1,1 @@
+"""What users write before they propose anything. It needs neither a member nor a daemon."""

@@ -1,0 +1,1 @@
+"""Drafts job files from tables, schemas, scripts and Flower apps. Start with `job`."""

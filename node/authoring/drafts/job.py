@@ -1,0 +1,372 @@
+"""Drafts a job file from a table or a schema, for the proposer to edit.
+
+The draft explains why each excluded column was left out. Statistics about the rows appear only in comments, which are
+not published. The daemon never imports this module, because it reads raw data.
+"""
+
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+import pyarrow.compute as pc
+
+from node.authoring.drafts.codes import Codes, code_notes, take_codes, with_codes, with_date_warnings
+from node.authoring.drafts.columns import (
+    Input,
+    by_type,
+    categorical,
+    from_cells,
+    from_schema,
+    identifier_reason,
+    markers_to_missing,
+    with_range,
+    within_column_limit,
+    without_unsafe_text,
+)
+from node.authoring.drafts.drafters import drafter_for
+from node.authoring.drafts.leakage import with_leakage_warnings
+from node.authoring.drafts.settings import Problem
+from node.authoring.drafts.text import job_text
+from node.base.errors import ExplainedError
+from node.base.text import unsafe_character
+from node.common.units import counted
+from node.learning.data.parsing import select_rows, survival_labels
+from node.learning.data.survival import times_and_events
+from node.learning.data.table import joined
+from node.learning.spec.columns import Survival
+from node.learning.spec.families import TABULAR, Family, Feature
+from node.learning.spec.recipe_checks import SURVIVAL_NOT_PRIVATE
+from node.ledger.contracts.schemas import SchemaColumn
+from node.ml.ports import LearnerError
+from node.tables import (
+    NA_VALUES,
+    Batch,
+    DraftColumn,
+    PersonColumn,
+    Rows,
+    SuspectedCode,
+    as_text,
+    code_hints,
+    describe_codes,
+    draft_columns,
+    file_source,
+    open_rows,
+    parse_read_as,
+    plain,
+    typed,
+)
+from node.tables.layout import is_number
+from node.tables.matching import match_names
+from node.tables.persons import person_column_in
+from node.tables.raw import Numbers
+
+TREES_ROWS_MIN: Final = 3_000
+"""Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
+
+
+class JobDraftError(ExplainedError):
+    """A job cannot be drafted from this input."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobDraft:
+    """A job file to be edited."""
+
+    inputs: tuple[Input, ...]
+    """All columns except the label, including the excluded ones."""
+    notes: tuple[str, ...]
+    """How the file was read, and warnings about its columns."""
+    rows: int | None
+    """None for a schema."""
+    label: Input
+    """The column to predict; `boolean` for a column of 0 and 1."""
+    event: str | None = None
+    """The event column of a survival job, whose `label` is the time."""
+    family: Family = TABULAR
+    read_as: tuple[str, ...] = ()
+    """The hints that are not part of the job, so that checks and approvals of the same file need them again."""
+    persons: PersonColumn | None = None
+    """The column of person ids, if persons have several rows."""
+
+    @property
+    def options(self) -> str:
+        """`read_as` as shell-quoted options."""
+        words = []
+        for hint in self.read_as:
+            name, _, value = hint.partition("=")
+            words += [f"--{name}", value] if name in ("missing", "real") else ["--read-as", hint]
+        return shlex.join(words)
+
+    @property
+    def private_inputs(self) -> tuple[Input, ...]:
+        """The inputs of a private job. A recipe rejects its unit as an input, so the draft offers no entry for it."""
+        unit = self.persons.name if self.persons else None
+        reason = "it identifies persons, and is the privacy unit"
+        return tuple(Input(column.name, why_not=reason) if column.name == unit else column for column in self.inputs)
+
+    @property
+    def unit_notes(self) -> list[str]:
+        """What the proposer of a private job must know about its privacy unit."""
+        if (persons := self.persons) is None:
+            return []
+        notes = [
+            f"{persons.name} repeats ({persons.persons:,} values in {persons.rows:,} rows), so it is the privacy unit: "
+            "epsilon covers all rows of a person. If it doesn't identify persons, change `unit` in [privacy]."
+        ]
+        if persons.missing:
+            notes.append(f"{persons.name} is empty in {counted(persons.missing, 'row')}. Fill in or remove those rows.")
+        return notes
+
+    @property
+    def suits_trees(self) -> bool:
+        """Whether trees would probably be more accurate than the drafted model."""
+        return self.family is TABULAR and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
+
+    def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
+        """The file's content. With `epsilon`, the job is differentially private."""
+        label, inputs = self.label, self.inputs
+        require_options(self.family, epsilon=epsilon)
+        if epsilon is not None:
+            if self.event is not None:
+                raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
+            label, inputs = with_range(label), tuple(map(with_range, self.private_inputs))
+        taken = [column for column in inputs if column.is_taken]
+        persons = self.persons.persons if self.persons else None
+        problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons)
+        return job_text(
+            label,
+            inputs,
+            drafter_for(self.family).settings(problem),
+            event=self.event,
+            source=source,
+            out=out,
+            name=name,
+            purpose=purpose,
+            epsilon=epsilon,
+            persons=self.persons,
+            options=self.options,
+        )
+
+
+def require_options(family: Family, *, event: str | None = None, epsilon: float | None = None) -> None:
+    """Raise `JobDraftError` for an option that the family does not support."""
+    for feature, option, value in ((Feature.SURVIVAL, "--event", event), (Feature.PRIVACY, "--epsilon", epsilon)):
+        if value is not None:
+            advice = f"draft the job without --model {family.name} or without {option}"
+            family.require(feature, JobDraftError, advice=advice)
+
+
+def draft_from_rows(
+    path: Path,
+    label: str,
+    *,
+    event: str | None = None,
+    family: Family = TABULAR,
+    read_as: Sequence[str] = (),
+    progress: Callable[[int], None] = lambda _bytes: None,
+) -> JobDraft:
+    """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
+    require_options(family, event=event)
+    source, choice = file_source(path), parse_read_as(read_as)
+    rows = open_rows(source, read_as=choice)
+    label = _column_named(path.name, label, rows.names)
+    event = _event_named(path.name, event, label, rows.names)
+    if event is not None and rows.value_labels:
+        rows = open_rows(source, numbers=(label, event), read_as=choice)
+    table, numbers = _load(path, rows, progress)
+    codes: dict[str, Codes] = {}
+    for name in filter(None, (label, event)):
+        table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
+    target_codes = [code for found in codes.values() for code in found]
+    table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
+    for name in (name for name in rows.names if name not in (label, event)):
+        # As an input's category, "Refused" does no harm.
+        nonresponses = {} if name in rows.value_labels else rows.nonresponses.get(name, {})
+        table, codes[name] = take_codes(table, name, rows.types[name], choice, nonresponses)
+    batches = (Batch(numbers[:0], cells, (), 0) for cells in table.to_batches())
+    seen = {column.name: column for column in draft_columns(replace(rows, batches=batches))}
+    if event is None:
+        predicted = _label(seen[label], plain(table[label].combine_chunks()), codes[label])
+    else:
+        predicted = _time_label(label, event, table, numbers)
+        # A survival label has no `missing` list, so each member declares its own codes.
+        read_as = (*read_as, *code_hints([f"{code.column}={code.value}" for code in target_codes]))
+    features = {name: column for name, column in seen.items() if name not in (label, event)}
+    persons = person_column_in(table.select(list(features)))
+    drafter = drafter_for(family)
+    inputs = _inputs(
+        features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
+    )
+    # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
+    named = [column.name for column in inputs if column.kind == "categorical"]
+    texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
+    inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
+    inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table, source.kind)
+    targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
+    inputs, warnings = with_leakage_warnings(inputs, targets, table)
+    notes = (
+        *_relevant_notes(rows.notes, [*inputs, predicted]),
+        *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
+        *label_notes,
+        *date_notes,
+        *warnings,
+    )
+    kept = drafter.inputs(within_column_limit(inputs))
+    if not family.supports(Feature.TRANSFORM):
+        kept = tuple(replace(column, transform="") for column in kept)
+    return JobDraft(kept, notes, table.num_rows, predicted, event, family, tuple(read_as), persons)
+
+
+def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:
+    """All cells as a `pyarrow.Table`, and the row numbers. Raises `JobDraftError`."""
+    batches = []
+    for batch in rows.batches:
+        if batch.broken:
+            raise JobDraftError(f"{path.name}, row {batch.broken[0].row}: {batch.broken[0].reason}")
+        batches.append(batch)
+        progress(batch.read_bytes)
+    if not any(len(batch.cells) for batch in batches):
+        raise JobDraftError(f"{path.name} has no rows after the header")
+    return joined(batches)
+
+
+def _labelled(
+    table: Any, numbers: Numbers, targets: Sequence[str], codes: Sequence[SuspectedCode]
+) -> tuple[Any, Numbers, list[str]]:
+    """The rows that training will use, with a note if it will exclude any. Raises `JobDraftError`."""
+    kept = np.logical_and.reduce([np.asarray(plain(table[name].combine_chunks()).is_valid()) for name in targets])
+    subject = " or ".join(targets)
+    if not kept.any():
+        cause = f"; {describe_codes(codes)}" if codes else ""
+        raise JobDraftError(f"cannot use {subject} as the label: all values are missing{cause}")
+    note = f"training will exclude {len(kept) - kept.sum():,} of {len(kept):,} rows, in which {subject} is missing"
+    return *select_rows(table, numbers, kept), [] if kept.all() else [note]
+
+
+def _inputs(
+    columns: Mapping[str, DraftColumn],
+    table: Any,
+    codes: Mapping[str, Codes],
+    persons: PersonColumn | None,
+    *,
+    is_survival: bool,
+    splits_values: bool,
+) -> list[Input]:
+    inputs = []
+    for name, column in columns.items():
+        # Standardizing a rare flag weakens the weight decay on it, and a Cox model with few events then overfits.
+        # But a boolean column has no `missing` list.
+        keeps_flags = is_survival and not codes[name]
+        entry = from_cells(
+            column, plain(table[name].combine_chunks()), keeps_flags=keeps_flags, splits_values=splits_values
+        )
+        if codes[name] and not column.values:
+            listed = ", ".join(str(code.value) for code in codes[name])
+            entry = replace(entry, why_not=f"it has nothing but suspected missing-value codes ({listed})")
+        if entry.kind == "boolean" and codes[name]:
+            entry = categorical(column, dict(sorted((column.counts or {}).items())))
+        if persons is not None and name == persons.name and entry.is_taken:
+            evidence = f"by its name; {persons.persons:,} values in {persons.rows:,} rows"
+            entry = Input(name, why_not=identifier_reason(name, evidence, repeats=True))
+        inputs.append(entry)
+    return inputs
+
+
+def draft_from_schema(
+    schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None, *, family: Family = TABULAR
+) -> JobDraft:
+    """Draft a job from a schema. Raises `JobDraftError`."""
+    require_options(family, event=event)
+    label = _column_named(schema, label, [column.name for column in columns])
+    event = _event_named(schema, event, label, [column.name for column in columns])
+    targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
+    if event is not None and targets[label].kind != "numeric":
+        raise JobDraftError(f"cannot use {label} as the time: it is not numeric in the schema")
+    if event is not None and targets[event].kind == "categorical":
+        raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
+    inputs = [from_schema(column) for column in columns if column.name not in targets]
+    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family)
+
+
+def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:
+    """Drop the advice on how to make a column numeric if its values, such as `2Story`, are drafted as categories."""
+    prefixes = tuple(
+        f"column {column.name} is read as text:"
+        for column in columns
+        if column.kind == "categorical" and not any(map(is_number, column.categories))
+    )
+    return tuple(note for note in notes if not note.startswith(prefixes))
+
+
+def _column_named(where: str, label: str, names: Sequence[str]) -> str:
+    """The column that matches `label`, as it is spelled in the data. Raises `JobDraftError`."""
+    if matching := match_names([label], names):
+        return next(iter(matching))
+    closest = get_close_matches(label, names, n=1, cutoff=0)
+    raise JobDraftError(f"{where} has no column {label!r}; the closest one is {closest[0]!r}")
+
+
+def _event_named(where: str, event: str | None, label: str, names: Sequence[str]) -> str | None:
+    if event is not None and (event := _column_named(where, event, names)) == label:
+        raise JobDraftError(f"the label and the event are both {label}; the label must be the column with the time")
+    return event
+
+
+def _time_label(label: str, event: str, table: Any, rows: np.ndarray[Any, Any]) -> Input:
+    """The entry for a survival job's time, validated as training will validate it. Raises `JobDraftError`."""
+    try:
+        labels = survival_labels(Survival.model_construct(kind="survival", name=label, event=event), table, rows)
+    except LearnerError as error:
+        raise JobDraftError(str(error)) from error
+    events = times_and_events(labels)[1]
+    return Input(label, "numeric", remarks=(f"events in your data: {events.sum():,} of {len(events):,} rows",))
+
+
+def _label(column: DraftColumn, cells: Any, codes: Codes) -> Input:
+    """The entry for the label column. Raises `JobDraftError` if the column cannot be a label."""
+    entry = by_type(column, cells)
+    if entry.kind == "date":
+        entry = replace(entry, why_not="it is a date; convert it to a number, such as a duration in days")
+    if entry.kind == "boolean" and column.type != "integer":
+        # Treat yes/no as classes: only 0/1 makes clear which class is the positive one.
+        entry = categorical(column, dict(sorted((column.counts or {}).items())))
+    if not entry.is_taken or pc.count_distinct(cells).as_py() == 1:
+        reason = entry.why_not or "all rows have the same value"
+        raise JobDraftError(
+            f"cannot use {column.name} as the label: {reason}. Choose a 0/1, categorical or numeric column"
+        )
+    if entry.kind == "boolean" and codes:
+        # A plain 0/1 label has no `missing` list.
+        entry = replace(
+            categorical(column, {name: column.rows_of(name) for name in "01"}), categories=("0", "1"), rare=()
+        )
+    if entry.kind == "boolean":
+        ones = pc.sum(typed("integer", cells)[0]).as_py()
+        return replace(entry, remarks=(f"positive in your data: {ones:,} of {column.values:,} rows",))
+    for text in (column.name, *entry.categories, *entry.rare):
+        if character := unsafe_character(text):
+            raise JobDraftError(f"the label {column.name!r} contains the control character {character}; remove it")
+    # No log transform: the model would predict the mean of the logarithm, which is far below the label's mean.
+    return with_codes(replace(entry, transform=""), codes)
+
+
+def _label_of_schema(column: SchemaColumn) -> Input:
+    entry = from_schema(column)
+    if not entry.is_taken or entry.kind == "date":
+        reason = f"its type in the schema is {column.type}, without categories"
+        raise JobDraftError(f"cannot use {column.name} as the label: {reason}. Choose another column")
+    is_binary = set(column.categories) == {"0", "1"} or entry.range == ("0", "1")
+    return Input(column.name, "boolean") if is_binary else entry
+
+
+def _texts(rows: Rows) -> dict[str, set[str]]:
+    """The distinct strings in each column."""
+    texts: dict[str, set[str]] = {name: set() for name in rows.names}
+    for batch in rows.batches:
+        for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
+            texts[name].update(text for text in pc.unique(as_text(plain(cells))).to_pylist() if text)
+    return texts

@@ -1,0 +1,164 @@
+"""Drafts a job from a training script: a job file, a folder program with a copy of it, and its initial model."""
+
+import os
+import re
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.authoring.drafts.program import HEADER, DraftFiles, comment, to_toml
+from node.authoring.drafts.script_sources import requirements_of, script_sources
+from node.common.units import counted
+from node.learning.adapter.results import numbers_in
+from node.learning.script.environment import ScriptError
+from node.learning.script.layout import DATA_PLACEHOLDER, LAYOUT_FILE, SCRIPT_FOLDER
+from node.learning.script.process import Introduction, ScriptProcess, link_files
+from node.learning.spec.variables import ROUNDS_VARIABLE
+from node.ml.metrics import REPORTED_ROWS_MIN
+from node.programs.bundle import SINGLE_FILE
+
+_ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
+
+from node.learning.script.program import ScriptProgram
+
+script = ScriptProgram(__file__)
+build_model, load_data, train, evaluate = script.build_model, script.load_data, script.train, script.evaluate
+loss, predict = script.loss, script.predict
+'''
+_DIRECTIONS: Final = (
+    ("minimize", re.compile(r"(val|eval|test).*loss|loss.*(val|eval|test)")),
+    ("maximize", re.compile(r"(\b|_)(acc|accuracy|auc|auroc|dice|f1|iou|miou|r2)(\b|_)(?!.*(loss|err))")),
+    ("minimize", re.compile(r"(\b|_)(err|error|mae|mse|rmse|perplexity|ppl|wer|cer)(\b|_)")),
+)
+"""Metrics whose direction is evident from their names, in order of preference."""
+_NAMES_SHOWN_MAX: Final = 4
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptDraft:
+    """What the proposer should review."""
+
+    rounds: int
+    program: Path
+    files: tuple[str, ...]
+    """The script's files that the participants will receive."""
+    arguments: tuple[str, ...]
+    notes: tuple[str, ...]
+
+
+def draft_script(
+    script: Path,
+    out: Path,
+    data: Path,
+    arguments: Sequence[str] = (),
+    *,
+    files: Sequence[Path] = (),
+    force: bool = False,
+    name: str = "",
+    purpose: str = "",
+) -> ScriptDraft:
+    """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
+
+    This runs the script without a sandbox, up to its loop, and evaluates the initial model.
+    """
+    if script.suffix != ".py" or not script.is_file():
+        raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
+    draft = DraftFiles.plan(out, files=files, data=data, force=force)
+    script, data = script.resolve(), data.resolve()
+    words = [_portable(word, data, draft.extra) for word in arguments]
+    with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
+        (folder := Path(scratch, "outputs")).mkdir()
+        link_files({name: str(path) for name, path in draft.extra.items()}, folder)
+        environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
+        process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": scratch}, folder)
+        try:
+            _, (initial, modules) = process.call({"do": "initial"})
+            reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
+        finally:
+            process.stop()
+        facts, loaded = process.introduction, [Path(file) for file in os.fsdecode(modules).split("\n")]
+        sources = script_sources(script, loaded)
+        program = {
+            SINGLE_FILE: _ENTRY,
+            LAYOUT_FILE: facts.layout.encode(),
+            "requirements.txt": "\n".join(requirements_of(sources, loaded)),
+            **{f"{SCRIPT_FOLDER}/{path}": text for path, text in sources.items()},
+        }
+        recipe, metric_note = _recipe_lines(facts, dict(reply["metrics"]))
+        notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts))
+        title = name or script.stem
+        lines = [
+            *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
+            *(line for note in notes for line in comment(note, "- ")),
+            "#",
+            *comment(
+                f"The job runs the copy in {draft.program.name}/, and starts from the model in {draft.arrays.name}. "
+                "After you change the script, or an argument that affects that model, draft it again with --force."
+            ),
+            f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
+            '\n[aggregation]\nsecure = "auto"',
+            "\n[recipe]",
+            *recipe,
+            f"\n{draft.model_table(script=script.name, arguments=words)}",
+        ]
+        (arrays := Path(scratch, "initial")).write_bytes(initial)
+        draft.write("\n".join(lines), program, arrays)
+    return ScriptDraft(facts.default, draft.program, tuple(sources), tuple(words), notes)
+
+
+def _portable(word: str, data: Path, extra: Mapping[str, Path]) -> str:
+    """Replace a path to the data or to an extra file with one that works at every member."""
+    option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
+    if value and os.path.exists(value):
+        path = Path(value).resolve()
+        for place, source in (*extra.items(), (DATA_PLACEHOLDER, data)):
+            if path.is_relative_to(source):
+                slash = "/" if value.endswith("/") else ""
+                return f"{option}{equals}{Path(place, path.relative_to(source)).as_posix()}{slash}"
+    return word
+
+
+def _recipe_lines(facts: Introduction, metrics: Mapping[str, float]) -> tuple[list[str], str]:
+    """The lines of `[recipe]`, and a note on the job's result."""
+    if not facts.evaluates:
+        return ["held_out = false"], "The script passes no `evaluate`, so the job's result is the last round's model."
+    lines = ["held_out = true  # the script's own validation data"]
+    example = 'metric = { name = "accuracy", direction = "maximize", range = [0, 1] }'
+    if "loss" in numbers_in(metrics):
+        lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
+        return lines, "The job's result is the model with the lowest validation loss."
+    for direction, pattern in _DIRECTIONS:
+        if names := [name for name in metrics if pattern.search(name.lower()) and "train" not in name.lower()]:
+            lines.append(f'metric = {{ name = {to_toml(names[0])}, direction = "{direction}" }}')
+            best = "highest" if direction == "maximize" else "lowest"
+            return lines, f"The job's result is the model with the {best} `{names[0]}`."
+    return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
+
+
+def _model_notes(facts: Introduction) -> list[str]:
+    layout = facts.layout
+    averaged = f"{counted(len(layout.parameters), 'parameter tensor')} and {counted(len(layout.buffers), 'buffer')}"
+    notes = [f"The members average {averaged}. Every participant receives your initial values of them."]
+    if layout.frozen is not None:
+        notes.append("Frozen parameters are never sent, and must be identical at every member.")
+    if layout.excluded:
+        notes.append(f"These stay at each member, because of `exclude`: {_listed(layout.excluded)}.")
+    if names := [name for name in layout.unaveraged if not name.endswith("num_batches_tracked")]:
+        notes.append(f"These stay at each member, because they are integers, empty or infinite: {_listed(names)}.")
+    return notes
+
+
+def _publishing_notes(facts: Introduction) -> list[str]:
+    if not facts.evaluates or facts.validation_examples >= REPORTED_ROWS_MIN:
+        return []
+    return [
+        f"A member publishes its metric only if `validation_examples` is at least {REPORTED_ROWS_MIN}; yours is "
+        f"{facts.validation_examples or 'not given'}. If no member does, the result is the last round's model."
+    ]
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - _NAMES_SHOWN_MAX
+    return ", ".join(names[:_NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,77 @@
+"""Describes a study's plan, and what an amendment changes in it."""
+
+from collections.abc import Iterator, Sequence
+
+from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
+from node.common.units import counted
+
+
+def column_rows(plan: Plan) -> list[tuple[str, str]]:
+    """Each column's name and definition."""
+    return [(name, "; ".join(_definition(column))) for name, column in plan.columns.items()]
+
+
+def cohort_rows(plan: Plan) -> list[tuple[str, str]]:
+    """Each cohort's name and definition."""
+    rows = []
+    for name, cohort in plan.cohorts.items():
+        conditions = list(cohort.where)
+        if cohort.complete:
+            conditions.append(f"complete in {', '.join(cohort.complete)}")
+        rows.append((name, "; ".join(conditions) or "all rows"))
+    return rows
+
+
+def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
+    """What an amendment changes in the plan, as labels and values."""
+    rows = [
+        (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
+        for name in ("k", "per_site_rules")
+        if getattr(old, name) != getattr(new, name)
+    ]
+    for what, before, after in (
+        ("column", dict(column_rows(old)), dict(column_rows(new))),
+        ("cohort", dict(cohort_rows(old)), dict(cohort_rows(new))),
+    ):
+        rows += [
+            (f"{what} {name}", f"{text} (was: {before[name]})" if name in before else text)
+            for name, text in after.items()
+            if before.get(name) != text
+        ]
+        rows += [(f"{what} {name}", "removed") for name in before if name not in after]
+    for name, column in new.columns.items():
+        earlier = old.columns.get(name)
+        if isinstance(column, NumericColumn):
+            cuts, times = (earlier.cuts, earlier.time_grid) if isinstance(earlier, NumericColumn) else ((), ())
+            rows += _point_changes(f"cuts of {name}", cuts, column.cuts)
+            rows += _point_changes(f"survival times of {name}", times, column.time_grid)
+    return rows
+
+
+def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> list[tuple[str, str]]:
+    """A definition shows only the first and last points, but moving any point slightly can isolate a row."""
+    parts = [
+        f"{verb} {', '.join(repr(repr(point).removesuffix('.0')) for point in sorted(points))}"
+        for verb, points in (("adds", {*new} - {*old}), ("removes", {*old} - {*new}))
+        if points
+    ]
+    return [(label, "; ".join(parts))] if parts else []
+
+
+def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
+    if isinstance(column, CategoricalColumn):
+        yield f"levels {_listed(column.levels)}"
+    else:
+        yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
+        for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
+            if points:
+                yield f"{counted(len(points), noun)} from {points[0]:g} to {points[-1]:g}"
+        if column.exposure:
+            yield "exposure"
+    if column.missing:
+        yield f"missing: {_listed(column.missing)}"
+
+
+def _listed(values: Sequence[str]) -> str:
+    """Quoted where different lists would otherwise read the same."""
+    return ", ".join(repr(value) if set(value) & set(",;'\"") else value for value in values)

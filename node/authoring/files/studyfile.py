@@ -1,0 +1,266 @@
+"""Reads and writes the TOML file in which a study is drafted: its terms and its plan."""
+
+import datetime
+import re
+import textwrap
+import tomllib
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Final, get_args
+
+from pydantic import AfterValidator, Field, ValidationError
+
+from node.analytics.data.grids import grid_text, parse_grid
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.fields import Strict
+from node.analytics.spec.kinds import Kind
+from node.analytics.spec.names import unknown
+from node.analytics.spec.plan import (
+    CategoricalColumn,
+    Cohort,
+    NumericColumn,
+    Plan,
+    decode_plan,
+    encode_plan,
+    parse_plan,
+)
+from node.authoring.files.schemafile import FILE_BYTES_MAX, quoted
+from node.base.errors import ExplainedError, describe_errors
+from node.base.types import Digest, OrgId, is_org_id
+from node.common.timestamps import DAY_MS
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
+from node.ledger.contracts.studies.types import ANALYSTS_MAX, NAME_CHARACTERS_MAX, OWNERS_MAX, QUOTA_MAX, StudyTerms
+
+if TYPE_CHECKING:
+    from node.analytics.data.drafting import Draft
+
+KINDS: Final[tuple[str, ...]] = get_args(Kind)
+QUOTA: Final = 500
+TERM: Final = datetime.timedelta(days=365)
+
+_EPOCH: Final = datetime.date(1970, 1, 1)
+_LINE_CHARACTERS_MAX: Final = 110
+_COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels")
+_TERMS = """\
+# A study: the analysis plan that each data owner approves once. Its contents, except comments, go on the ledger.
+# Review it, then run: lepton study propose FILE
+name = {name}
+purpose = {purpose}  # granted data can only be used for exactly its grant's purpose
+owners = {owners}  # the members with data
+analysts = {analysts}  # the members that may query
+queries = {queries}  # others wait for a person
+quota = {quota}  # the number of queries
+expires = {expires}  # the last day, in UTC
+k = {k}  # the smallest cell or cohort, in rows
+per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too
+
+# A column with `levels` is categorical. The first is the reference; of two, the second is the outcome or event.
+# Any other is numeric, and may have:
+#   resolution = 0.01         every value is a multiple of it, which makes quantiles faster
+#   cuts = [18, 40, 65]       the edges of histogram bins; "10:90:5" is from 10 to 90 in steps of 5
+#   time_grid = "30:3600:30"  the times at which survival curves may step
+#   exposure = true           permits offset(log(column))
+# Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are always missing."""
+_COHORTS = """\
+# A query uses one cohort: by default, the one that is complete in its columns and excludes the fewest others.
+# If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:
+#   older_women = { where = ["age >= 65", "sex == 'Female'"], complete = ["weight"] }
+[cohorts]"""
+
+
+class StudyFileError(ExplainedError):
+    """The study file is invalid."""
+
+
+def _one_line(text: str) -> str:
+    if not text.isprintable() or not text.strip():
+        raise ValueError("must be one line of printable text")
+    return text
+
+
+def _org(name: str) -> str:
+    if not is_org_id(name):
+        raise ValueError(f"{name!r} is not a valid organisation name")
+    return name
+
+
+def _kind(name: str) -> str:
+    if name not in KINDS:
+        raise ValueError(str(unknown("query", name, KINDS)))
+    return name
+
+
+_Orgs = tuple[Annotated[str, AfterValidator(_org)], ...]
+
+
+class StudyFile(Strict):
+    """A study, in TOML. `lepton study new` drafts one. The keys of the plan are at the top level too."""
+
+    name: Annotated[str, Field(max_length=NAME_CHARACTERS_MAX), AfterValidator(_one_line)]
+    """The name that members see when they are asked to approve the study."""
+    purpose: Annotated[str, Field(max_length=PURPOSE_CHARACTERS_MAX), AfterValidator(_one_line)]
+    """What the results are for. Granted data can only be used if the grant's purpose matches exactly."""
+    owners: _Orgs = Field(default=(), max_length=OWNERS_MAX)
+    """The members with data. Default: all."""
+    analysts: _Orgs = Field(default=(), max_length=ANALYSTS_MAX)
+    """The members that may query. Default: the proposer."""
+    queries: tuple[Annotated[str, AfterValidator(_kind)], ...] = KINDS
+    """The kinds of queries that daemons approve without a person."""
+    quota: int = Field(default=QUOTA, ge=1, le=QUOTA_MAX, strict=True)
+    """The number of queries, including blocked ones."""
+    expires: datetime.date
+    """The last day on which queries are accepted, in UTC."""
+    plan: Plan
+    """Not a key itself: write the plan's keys at the top level."""
+
+    def terms(self, members: Iterable[OrgId], proposer: OrgId, amends: Digest | None = None) -> StudyTerms:
+        """The proposal for the ledger. Raises `AnalyticsError` if the plan is too large."""
+        return StudyTerms(
+            name=self.name,
+            purpose=self.purpose,
+            owners=tuple(sorted({OrgId(name) for name in self.owners or members})),
+            analysts=tuple(sorted({OrgId(name) for name in self.analysts or (proposer,)})),
+            kinds=tuple(sorted(set(self.queries))),
+            quota=self.quota,
+            expires_ms=((self.expires - _EPOCH).days + 1) * DAY_MS,
+            plan=encode_plan(self.plan),
+            amends=amends,
+        )
+
+
+def new_study(
+    name: str, draft: "Draft", owners: Sequence[str], analysts: Sequence[str], today: datetime.date
+) -> StudyFile:
+    """A study with default terms. Raises `StudyFileError`."""
+    name = name[:NAME_CHARACTERS_MAX]
+    terms = {"name": name, "purpose": "research", "owners": owners, "analysts": analysts, "expires": today + TERM}
+    return _validated(terms, draft.plan)
+
+
+def from_terms(terms: StudyTerms) -> StudyFile:
+    """The file of a study on the ledger. Raises `AnalyticsError` and `StudyFileError`."""
+    fields = {
+        "name": terms.name,
+        "purpose": terms.purpose,
+        "owners": terms.owners,
+        "analysts": terms.analysts,
+        "queries": [kind for kind in KINDS if kind in terms.kinds],
+        "quota": terms.quota,
+        "expires": _EPOCH + datetime.timedelta(days=(terms.expires_ms - 1) // DAY_MS),
+    }
+    return _validated(fields, decode_plan(terms.plan))
+
+
+def read_study_file(path: Path) -> StudyFile:
+    """Raises `StudyFileError`, which names the key."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise StudyFileError(f"cannot read {path}: {error.strerror}") from error
+    if len(content) > FILE_BYTES_MAX:
+        raise StudyFileError(f"{path} is too large for a study file (limit: {FILE_BYTES_MAX} bytes)")
+    try:
+        fields = tomllib.loads(content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"))
+    except UnicodeDecodeError as error:
+        raise StudyFileError(f"{path} is not UTF-8 text: save it as UTF-8") from error
+    except (ValueError, RecursionError) as error:
+        # Python also raises these for numbers that are too long and lists that are nested too deeply.
+        raise StudyFileError(f"{path} is not valid TOML: {error}. `lepton study new` drafts a study file") from error
+    try:
+        _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *Plan.model_fields])
+        plan = _plan({key: fields.pop(key) for key in Plan.model_fields if key in fields})
+        return _validated(fields, plan)
+    except (AnalyticsError, StudyFileError) as error:
+        raise StudyFileError(f"{path}: {error}") from error
+
+
+def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
+    """The commented file. `read_study_file` returns the same study for it."""
+    values = study.model_dump(exclude={"plan"}) | study.plan.model_dump(include={"k", "per_site_rules"})
+    blocks = [_TERMS.format_map({key: _value(value) for key, value in values.items()})]
+    for name, column in study.plan.columns.items():
+        comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
+        lines = [_column_line(key, value) for key, value in column.model_dump(exclude_defaults=True).items()]
+        blocks.append("\n".join([f"[columns.{_key(name)}]", *comment, *lines]))
+    if draft and draft.left_out:
+        lines = [line for name, why in draft.left_out.items() for line in _comment(f"Left out {name!r}: {why}")]
+        blocks.append("\n".join(lines))
+    cohorts = [f"{_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
+    return "\n\n".join([*blocks, "\n".join([_COHORTS, *cohorts])]) + "\n"
+
+
+def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:
+    try:
+        return StudyFile.model_validate({**terms, "plan": plan})
+    except ValidationError as error:
+        raise StudyFileError(f"invalid study: {describe_errors(error)}") from error
+
+
+def _plan(fields: dict[str, Any]) -> Plan:
+    """Expand the file's short forms. Anything of the wrong type is left for the plan's own validation."""
+    columns, cohorts = fields.setdefault("columns", {}), fields.setdefault("cohorts", {"all": {}})
+    for name, column in _tables(columns):
+        _require_known(f"columns.{name}: ", column, _COLUMN_KEYS)
+        column.setdefault("kind", "categorical" if "levels" in column else "numeric")
+        if column["kind"] == "categorical" and (extra := column.keys() - CategoricalColumn.model_fields.keys()):
+            raise StudyFileError(f"columns.{name}: `{min(extra)}` is for numeric columns: remove it, or `levels`")
+        for key in ("levels", "missing"):
+            if isinstance(column.get(key), list):
+                column[key] = [_as_text(value) for value in column[key]]
+        for key in ("cuts", "time_grid"):
+            try:
+                column |= {key: parse_grid(column[key])} if isinstance(column.get(key), str) else {}
+            except AnalyticsError as error:
+                raise StudyFileError(f"columns.{name}.{key}: {error}") from error
+    for name, cohort in _tables(cohorts):
+        _require_known(f"cohorts.{name}: ", cohort, Cohort.model_fields)
+        cohort |= {key: [value] for key, value in cohort.items() if isinstance(value, str)}
+    plan = parse_plan(fields)
+    encode_plan(plan)
+    return plan
+
+
+def _tables(value: object) -> list[tuple[str, dict[str, Any]]]:
+    return [(name, own) for name, own in value.items() if isinstance(own, dict)] if isinstance(value, dict) else []
+
+
+def _require_known(where: str, table: Mapping[str, Any], keys: Iterable[str]) -> None:
+    known = list(keys)
+    for key, value in table.items():
+        if key not in known:
+            dotted = " A name with a dot needs quotes." if where and isinstance(value, dict) else ""
+            raise StudyFileError(f"{where}{unknown('key', key, known)}{dotted}")
+
+
+def _as_text(value: object) -> object:
+    return str(value).upper() if isinstance(value, bool) else str(value) if isinstance(value, int | float) else value
+
+
+def _column_line(key: str, value: Any) -> str:
+    short = grid_text(value) if key in ("cuts", "time_grid") else None
+    return f"{key} = {_value(short or value)}"
+
+
+def _cohort_text(cohort: Cohort) -> str:
+    pairs = [f"{key} = {_value(value)}" for key, value in cohort.model_dump(exclude_defaults=True).items()]
+    return f"{{ {', '.join(pairs)} }}" if pairs else "{}"
+
+
+def _value(value: object) -> str:
+    if isinstance(value, tuple):
+        items = [_value(item) for item in value]
+        if len(line := ", ".join(items)) <= _LINE_CHARACTERS_MAX:
+            return f"[{line}]"
+        return "[\n" + "".join(f"  {item},\n" for item in items) + "]"
+    if isinstance(value, datetime.date):
+        return value.isoformat()
+    return quoted(value).removesuffix(".0")
+
+
+def _key(name: str) -> str:
+    return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else quoted(name)
+
+
+def _comment(text: str) -> list[str]:
+    return [f"# {line}" for line in textwrap.wrap(text, _LINE_CHARACTERS_MAX)]

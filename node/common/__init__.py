@@ -1,0 +1,1 @@
+"""Small helpers for the text that operators read: units, timestamps, budgets and package versions."""

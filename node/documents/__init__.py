@@ -1,0 +1,1 @@
+"""Documents that anyone with the genesis file can verify: model cards, result pages, proofs and audits."""

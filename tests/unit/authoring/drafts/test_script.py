@@ -1,0 +1,107 @@
+"""Drafting a job from a training script."""
+
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from node.authoring.drafts.script import _portable, _recipe_lines, draft_script
+from node.authoring.drafts.script_sources import requirements_of, script_sources
+from node.authoring.files.jobfile import read_proposal
+from node.base.errors import ExplainedError
+from node.learning.script.environment import ScriptError
+from node.learning.script.process import Introduction
+from tests.members.test_folder_programs import write
+
+MODEL = "import sys, lepton, torch\nmodel = torch.nn.Linear(1, 1)\n"
+
+
+def test_only_imported_modules_are_published(tmp_path):
+    folder = write(
+        tmp_path / "project",
+        {
+            "train.py": "import rich\nfrom models import net\ndef later():\n    import lazy, safetensors\n",
+            "models/__init__.py": "",
+            "models/net.py": "from . import blocks\nfrom .more.deep import thing\n",
+            "models/blocks.py": "",
+            "models/more/deep.py": "",
+            "models/unused.py": "",
+            "lazy.py": "",
+            "by_name.py": "",
+            "patients.py": "NAMES = []",
+            "env/lib/site-packages/rich/__init__.py": "",
+        },
+    )
+    loaded = [folder / "by_name.py", folder / "env/lib/site-packages/rich/__init__.py", Path(tomllib.__file__)]
+
+    sources = script_sources(folder / "train.py", loaded)
+
+    models = ["models/__init__.py", "models/blocks.py", "models/more/deep.py", "models/net.py"]
+    assert list(sources) == ["by_name.py", "lazy.py", *models, "train.py"]
+    assert requirements_of(sources, loaded) == ["rich"]
+
+
+@pytest.mark.parametrize(
+    ("word", "expected"),
+    [
+        ("rows", "{data}"),
+        ("./rows/", "{data}/"),
+        ("--data=rows/a.csv", "--data={data}/a.csv"),
+        ("models/base", "base"),
+        ("data.root=models/base/config.json", "data.root=base/config.json"),
+        ("models", "models"),
+        ("0.1", "0.1"),
+        ("", ""),
+    ],
+)
+def test_paths_in_arguments_work_at_every_member(word, expected, tmp_path, monkeypatch):
+    monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "models/base/config.json": ""}))
+
+    assert _portable(word, Path("rows").resolve(), {"base": Path("models/base").resolve()}) == expected
+
+
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        (["accuracy", "val_loss"], None),
+        (["train_loss", "val_loss"], {"name": "val_loss", "direction": "minimize"}),
+        (["train_acc", "val/acc"], {"name": "val/acc", "direction": "maximize"}),
+        (["dice_error"], {"name": "dice_error", "direction": "minimize"}),
+        (["score"], None),
+    ],
+)
+def test_a_metric_is_chosen_only_if_its_direction_is_evident(names, expected):
+    lines, _ = _recipe_lines(Introduction(100, 50, 1, True, None), dict.fromkeys(names, 1.0))
+
+    assert tomllib.loads("\n".join(lines)).get("metric") == expected
+
+
+@pytest.mark.slow
+def test_the_draft_has_no_placeholders_and_cannot_be_private(tmp_path):
+    write(tmp_path, {"train.py": f"{MODEL}next(lepton.rounds(model, examples=9, default=4))", "rows.txt": "1"})
+    out = tmp_path / "job.toml"
+
+    draft_script(tmp_path / "train.py", out, tmp_path / "rows.txt", ["--name", 'a "b"\n'])
+
+    job = tomllib.loads(out.read_text())
+    assert (job["rounds"], job["recipe"].keys(), job["recipe"]["held_out"]) == (4, {"held_out", "model"}, False)
+    assert job["recipe"]["model"]["config"]["arguments"] == ["--name", 'a "b"\n']
+    out.write_text(f"{out.read_text()}\n[privacy]\nepsilon = 4\n")
+    with pytest.raises(ExplainedError, match="a training script cannot be differentially private"):
+        read_proposal(out, count=4, protocol=3)
+
+
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [
+        pytest.param("", "ended before its loop began", marks=pytest.mark.slow),
+        pytest.param("sys.exit(3)", "exited with status 3 before its loop", marks=pytest.mark.long),
+        pytest.param("open('rows.txt')", r"train.py, line 3\)\. .*lepton.data_path\(\)", marks=pytest.mark.slow),
+    ],
+)
+def test_a_script_that_never_reaches_its_loop_is_not_drafted(code, message, tmp_path):
+    write(tmp_path, {"train.py": MODEL + code, "rows.txt": "1"})
+
+    with pytest.raises(ScriptError, match=message):
+        draft_script(tmp_path / "train.py", tmp_path / "job.toml", tmp_path / "rows.txt")
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["rows.txt", "train.py"]
