@@ -267,7 +267,8 @@ class TrainingEngine(Capability):
             self._has_new_block = False
             if self._jobs.is_stale:
                 self._read_jobs()
-                self._follow_consent()
+                # The scheduler still has the old views, by which a resumed job would displace the next one.
+                self._follow_consent(may_resume=False)
                 self._schedule.append(JobsSeen(tuple(self._jobs.views.values()), self._failing_everywhere()))
                 self._log_if_absent_loading()
             else:
@@ -291,14 +292,15 @@ class TrainingEngine(Capability):
                     self._tasks.spawn(report.job, self._submit_call, method, encode(report))
         self._rounds.process(now.mono_ms)
 
-    def _follow_consent(self) -> None:
+    def _follow_consent(self, *, may_resume: bool = True) -> None:
         """Abandon the jobs to which this member no longer consents, and resume those to which it does again."""
         jobs = self._jobs
         for id_, job_view in jobs.views.items():
             if id_ not in jobs.stops and (id_ in jobs.abandoned or not job_view.active):
                 continue
             with self._tasks.isolate_errors(id_):
-                if (stop := self._stop_of(job_view)) == jobs.stops.get(id_):
+                stop = self._stop_of(job_view)
+                if stop == jobs.stops.get(id_) or (stop is None and not may_resume):
                     continue
                 jobs.resume(id_)
                 if stop is not None and job_view.active:
