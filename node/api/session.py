@@ -155,7 +155,7 @@ class Session:
         """Query the daemon or, if that is unreachable, the ledger's file, which must then have exactly one match."""
         try:
             return await self.client.query(topic, **arguments)
-        except DaemonUnreachable:
+        except DaemonUnreachable as error:
             # Imported lazily: the package loads every ledger query.
             from node.app.daemon.queries import read
             from node.edge.storage import SqliteReader
@@ -167,6 +167,7 @@ class Session:
                 matches: list[T] = read(topic.name, state, arguments)
                 if len(matches) == 1:
                     return matches
+                error.args = (f"{error}\nIts ledger has {len(matches)} matches, so first check the id or name.",)
             raise
 
     async def require_members(self, orgs: Iterable[str]) -> list[str]:

@@ -416,5 +416,5 @@ def _today() -> datetime.date:
 
 
 def _without_consent(outcome: Outcome) -> Outcome:
-    note = "--allow-without-me was not recorded; repeat the command when the ledger advances again."
+    note = "--allow-without-me was not recorded; repeat the command when the daemon runs and the ledger advances."
     return replace(outcome, notes=(*outcome.notes, note))

@@ -110,7 +110,7 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
     for note in outcome.notes:
         print_note(note)
     if not as_json and outcome.code == PENDING:
-        print_text("Stopped at this member. Pending on the ledger; to follow it, run: lepton status")
+        print_text("Stored at this member, and pending on the ledger. While the daemon runs, lepton status lists it.")
     elif not as_json:
         if done:
             print_text(done)

@@ -164,8 +164,7 @@ def forbid(
 ) -> None:
     """Remove a program from the allowed list.
 
-    Its running task items are stopped. Jobs that have already started keep running. To leave one, run
-    `lepton job leave`.
+    This member stops running it in all jobs and tasks, until you allow it again. A job that needs this member fails.
 
     Example: lepton program forbid 77ab
     """

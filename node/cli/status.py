@@ -99,6 +99,8 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         rows.append(("failing", f"job {job_id}: Training failed at every participant. {NOT_AN_OUTAGE}"))
     if status["trouble"]:
         rows.append(("error", f"job {job_id}: {status['trouble']}"))
+    shown = status["worked_on"] if status["trouble"] else None
+    rows += [("error", f"job {id_[:16]}: {why}") for id_, why in daemon.failing_jobs.items() if id_ != shown]
     if daemon.silent_because is not None:
         rows.append(("not voting", daemon.silent_because))
     if daemon.unfit_because is not None:

@@ -9,6 +9,7 @@ import pytest
 
 from node.api import Member
 from node.app.daemon.job_files import JobFileRequest
+from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.settings import Settings, write_settings
 from node.app.folder.web_users import WebUsers
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
@@ -18,9 +19,11 @@ from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
+from tests.members.test_withdrawal_outages import LOGISTIC, network_job
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, client, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
+from tests.tools.tree_jobs import tree_members
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m2/rows"
@@ -192,3 +195,49 @@ async def test_a_stopped_member_warns_of_a_withdrawal_that_matches_nothing():
         assert "is in force at this member" in correct.notes[0]
         assert after_restore.code == "pending"
         assert len(WithdrawalFiles(folder).names()) == 3
+
+
+async def test_refusing_an_amendment_after_approving_it_withdraws_from_it():
+    async with study_cluster(2, analyst=False) as bench:
+        amendment = await bench.propose(amends=await bench.start())
+        await bench.approve(M2)
+
+        async with client(bench.cluster[M2]) as member:
+            await member.studies.refuse(amendment.hex(), "We changed our mind.")
+
+            assert (await member.studies.get(amendment.hex()))["state"] == "withdrawn"
+
+
+async def test_leaving_a_proposed_job_refuses_it_and_refusing_a_running_job_leaves_it(tmp_path):
+    async with tree_members(tmp_path) as members:
+        jobs = members.clients[M2].jobs
+        proposed, running = [await members.propose(network_job(LOGISTIC)) for _ in range(2)]
+        await jobs.approve(proposed, members.files[M2])
+        await members.approve(running)
+        await members.cluster.until(lambda: members.cluster[M2].up.backend.status()["job"] == running)
+
+        await jobs.leave(proposed, "")
+        await jobs.refuse(running, "No ethics approval.")
+
+        own = view(members.cluster[M2].up.store.state, "training")
+        assert training.job(own, bytes.fromhex(proposed)).state is training.JobState.REFUSED
+        assert training.job(own, bytes.fromhex(running)).is_left_out(M2)
+
+
+async def test_stopping_a_job_does_not_close_the_data_of_the_next_one(tmp_path, monkeypatch):
+    released, release = [], ApprovedRows.release
+    async with tree_members(tmp_path) as members:
+        first, second = [await members.propose(network_job(LOGISTIC)) for _ in range(2)]
+        for id_ in (first, second):
+            await members.approve(id_)
+
+        def rounds_of(id_):
+            return training.job(state(members.cluster, "training"), bytes.fromhex(id_)).training_round
+
+        await members.cluster.until(lambda: rounds_of(first) > 1, WAIT_S)
+        monkeypatch.setattr(ApprovedRows, "release", lambda rows, job: released.append(job.hex()) or release(rows, job))
+
+        await members.clients[M1].jobs.stop(first)
+
+        await members.cluster.until(lambda: rounds_of(second) > 1, WAIT_S)
+        assert set(released) == {first}

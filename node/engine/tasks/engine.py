@@ -31,7 +31,7 @@ from node.engine.tasks.requests import Serving
 from node.engine.tasks.runner import DataSets, PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
 from node.engine.tasks.summary import Tally, tally_results
-from node.ledger.contracts import membership, resources, tasks
+from node.ledger.contracts import access, membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
 from node.ledger.contracts.tasks import Due, RangeId, Task
 from node.ledger.system import later_ms
@@ -346,7 +346,9 @@ class TaskEngine(Capability):
             if data_owner(source.data) == self._org:
                 refusal = tasks.why_not_used(self._state, task, source, time_ms=now_ms)
                 if refusal is not None:
-                    return refusal.reason
+                    # The contract's reason for an ended grant of statistics names the operation instead.
+                    ended = source.basis and access.grant_refusal(self._state, source.basis, time_ms=now_ms)
+                    return f"{source.data}: {ended.reason}" if ended else refusal.reason
         why = self._parts.why_not_allowed(id_, task)
         if why is not None and id_ not in self._previews:
             self._previews[id_] = group.create_task(self._fetch_for_review(id_, task))

@@ -71,12 +71,15 @@ class Withdrawals(Capability):
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
         if self._pending.is_request_to_finish(withdrawal):
             return await self._transactions.submit(*call, wait_s)
-        if not self._pending.is_valid(withdrawal) and self._has_quorum():
+        has_effect = self._pending.has_effect(withdrawal)
+        # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
+        is_proposers = withdrawal.contract == "training" and withdrawal.method in ("withdraw", "stop")
+        if not (self._pending.is_valid(withdrawal) if is_proposers else has_effect) and self._has_quorum():
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
             if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
                 return outcome
             wait_s = None
-        notes = withdrawal.pending_notes(has_effect=self._pending.has_effect(withdrawal))
+        notes = withdrawal.pending_notes(has_effect=has_effect)
         try:
             # Not in a thread: nothing may be sent between the operator's call and this write.
             self._files.add(withdrawal)
