@@ -72,7 +72,7 @@ def new(
     ] = None,
     model: Annotated[
         ModelName | None,
-        typer.Option(help="Draft gradient-boosted trees. Default: a linear model or an MLP, by the table's size."),
+        typer.Option(help="The kind of model to draft. Default: a linear model or an MLP, by the table's size."),
     ] = None,
     schema: Annotated[
         str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")

@@ -312,7 +312,8 @@ def _obstacle_rows(recipe: bytes, trial: "Trial") -> list[tuple[str, str]]:
     rows = [("[egress] limits", f"values_max below {trial.update_values:,}{_growth(trial)} blocks the job")]
     if trial.values_per_participant:
         rows.append(("[egress] limits", "allow_open_columns = false blocks the job"))
-    rows.append(("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"))
+    if trial.update_norm:
+        rows.append(("[egress] limits", f"norm_max below {trial.update_norm:.2g} clips updates like yours"))
     if isinstance(spec.recipe.label, Survival):
         few_rows = ("too few rows", "a member needs at least 5 rows; input values in fewer than 5 rows are excluded")
     has_columns = bool(_column_names(spec.recipe))

@@ -190,3 +190,17 @@ def test_a_new_model_family_takes_few_files_and_is_drafted_trained_shown_and_app
     for line, reason in rejected.items():
         code, _, errors = printed[line]
         assert (code, reason in errors) == (1, True), errors
+
+
+@pytest.mark.long
+def test_the_new_family_predicts_a_large_numeric_label_despite_clipping(tmp_path: Path) -> None:
+    build(tmp_path, "Adding a model family", {})
+    for org, count, base in (("ada", 400, 1000), ("bob", 600, 2000)):
+        rows = "".join(f"{row % 37},{base + row % 101 - 50}\n" for row in range(count))
+        (tmp_path / f"{org}.csv").write_text(f"dose,cost\n{rows}")
+
+    draft = "job new ada.csv --label cost --model mean --out mean.toml"
+    printed = run_in(tmp_path, USE_FAMILY, draft, "job watch JOB", "model predict JOB --data bob.csv --out cost.csv")
+
+    assert (tmp_path / "cost.csv").exists(), printed
+    assert float((tmp_path / "cost.csv").read_text().split()[1].split(",")[-1]) == pytest.approx(1600, abs=40)
