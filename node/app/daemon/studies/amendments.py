@@ -107,6 +107,8 @@ def merged(earlier: Choices, added: Choices) -> Choices:
 
 def spellings(names: Collection[str], columns: Iterable[str]) -> list[str]:
     """The columns that could be read from the same column of a table as one of `names`."""
+    if not names:
+        return []
     # Imported lazily: loads pyarrow, which an idle daemon doesn't need.
     from node.tables.matching import match_names
 
