@@ -142,11 +142,12 @@ async def test_approvals_stop_on_a_missing_code_until_it_is_declared_or_confirme
         assert (await net.run("m2", f"study approve {study[:8]} --data coded.csv --real age=999 --yes")).exit_code == 0
         assert (await net.analyst.stats.histogram("age")).json["rows"] == 200
 
-        # An amendment reuses the confirmation, unless the owner chooses its data again.
+        # An amendment reuses the confirmation, unless the owner chooses another table.
         amendment = await net.synced(await net.analyst.studies.amend())
         assert not (await net.owner.studies.review(amendment))["problems"]
+        write_trial(net.cluster["m2"].folder.root / "other.csv", coded)
         with pytest.raises(DaemonRefused, match="--missing age=999"):
-            await net.owner.studies.approve(amendment, "coded.csv")
+            await net.owner.studies.approve(amendment, "other.csv")
         await net.synced(await net.owner.studies.approve(amendment, missing=["age=999"]))
         assert (await net.analyst.stats.histogram("age")).json["rows"] == 180
 

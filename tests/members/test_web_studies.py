@@ -99,7 +99,9 @@ async def test_studies_and_queries_are_refused_and_withdrawn():
             ("studies.withdraw", {"study": active}, f"/studies/{active}"),
         ):
             assert f'action="/do/{action}"' in (await owner.open(page))[2]
-            assert (await owner.open(f"/do/{action}", fields | {"why": EVIL}))[0] == 303
+            status, _, text = await owner.open(f"/do/{action}", fields | {"why": EVIL})
+            # Instead of redirecting, a withdrawal says what the others can still do.
+            assert (status, "can still finish" in text) == ((200, True) if "withdraw" in action else (303, False))
             after = (await owner.open(page))[2]
             assert html.escape(EVIL) in after
             assert "<form" not in after

@@ -15,6 +15,7 @@ import threading
 import traceback
 from contextlib import suppress
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from typing import NoReturn
 
@@ -27,8 +28,6 @@ PRELOADED = (
     "node.api",
     "node.app.admin.doctor",
     "node.app.daemon.main",
-    "node.learning.backends.scripts",
-    "node.learning.backends.trees",
     "node.learning.worker.process",
     "node.learning.worker.ranks",
     "node.web",
@@ -38,13 +37,15 @@ PRELOADED = (
     # The optimizers import it on first use, which takes as long as importing torch.
     "torch._dynamo",
 )
+BACKENDS = ("node.learning.backends.scripts", "node.learning.backends.trees")
+"""Also preloaded, unless the server runs a release that has no backends."""
 REQUEST_BYTES_MAX = 1 << 20
 
 
 def main() -> NoReturn:
     channel = socket.socket(fileno=os.dup(0))
     with permanent_imports():
-        for name in PRELOADED:
+        for name in (*PRELOADED, *(BACKENDS if find_spec("node.learning.backends") else ())):
             import_module(name)
     cheap_keys.install()
     LAUNCHER.install()
