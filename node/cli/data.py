@@ -1,6 +1,6 @@
 """`lepton data`: manage the data sets in a member's vault."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
@@ -11,6 +11,8 @@ import typer
 from node.api import Member, Outcome
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
+from node.app.folder.settings import Folder, read_settings
+from node.app.folder.vaults import stored_names
 from node.cli import access, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
@@ -271,8 +273,20 @@ def list_data(context: typer.Context, json: Json = False) -> None:
         [_data_set_row(data) for data in data_sets],
     )
     print_truncation_hint(data_sets, "lepton data request OWNER/NAME")
+    _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)
     show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
+
+
+def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:
+    """The table is from the ledger, which lacks imported files and never forgets a data set."""
+    org = read_settings(root).org_id
+    stored = set(stored_names(Folder(root), org))
+    registered = {data["data"].removeprefix(f"{org}/") for data in listed if data["data"].startswith(f"{org}/")}
+    if names := sorted(stored - registered):
+        print_text(f"Only in your vault, such as the copies that an approval made: {', '.join(names)}")
+    if names := sorted(registered - stored):
+        print_text(f"No longer in your vault: {', '.join(names)}")
 
 
 def _data_set_row(data: DataSet) -> tuple[object, ...]:

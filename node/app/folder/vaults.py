@@ -8,6 +8,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.base.types import OrgId, PublicKey
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
 from node.edge.vault import Vault, Version
+from node.edge.vault.records import Records
 from node.edge.vault.sources import Column as VaultColumn
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
 
@@ -23,6 +24,11 @@ def vault_of(folder: Folder, org: OrgId, keys: Sequence[HeldKey]) -> Vault:
     """The vault in the member's folder. `keys` are the data keys, newest first."""
     secrets = tuple(key.secret for key in keys)
     return Vault(folder.vault, org, secrets, PublicKey(keys[0].public), FileSealer(*secrets), write_private)
+
+
+def stored_names(folder: Folder, org: OrgId) -> list[str]:
+    """The names of the member's own data sets in its vault, registered or not. Needs no key. Raises `OSError`."""
+    return Records(folder.vault / "sets", org, write_private, "").names()
 
 
 def write_private(path: Path, content: bytes) -> None:
