@@ -134,13 +134,16 @@ class Session:
             folder, withdrawal = Folder(self.folder), withdrawal_of(contract, method, payload)
             if withdrawal is None or not (folder.genesis.exists() or folder.ledger.exists()):
                 raise
+            has_effect, is_request_to_finish = self._consult_ledger_file(withdrawal)
+            if is_request_to_finish:
+                raise
             WithdrawalFiles(folder).add(withdrawal)
-            notes = withdrawal.pending_notes(has_effect=self._has_effect(withdrawal))
+            notes = withdrawal.pending_notes(has_effect=has_effect)
             outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
 
-    def _has_effect(self, withdrawal: Withdrawal) -> bool:
-        """Whether the stopped daemon's ledger file has anything that the call takes back."""
+    def _consult_ledger_file(self, withdrawal: Withdrawal) -> tuple[bool, bool]:
+        """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""
         # Imported lazily: they load every contract.
         from node.app.daemon.consent.pending import PendingState
         from node.edge.storage import SqliteReader
@@ -148,8 +151,8 @@ class Session:
         folder = Folder(self.folder)
         with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
             pending = PendingState(self.settings.org_id, Digest(bytes(32)), state, WithdrawalFiles(folder))
-            return pending.has_effect(withdrawal)
-        return False
+            return pending.has_effect(withdrawal), pending.is_request_to_finish(withdrawal)
+        return False, False
 
     async def lookup(self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:
         """Query the daemon or, if that is unreachable, the ledger's file, which must then have exactly one match."""

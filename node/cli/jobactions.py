@@ -256,7 +256,8 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Stop a running job that you proposed.
 
     The best model so far becomes the final model. Trees need one more sum of all participants for that. If one is
-    offline, a second `stop` ends the job without a model.
+    offline, a second `stop` ends the job without a model. So stopping trees needs the ledger; to stop the use of your
+    data at once, run `lepton job leave`.
 
     Example: lepton job stop 3f9a
     """
@@ -265,7 +266,7 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     async def stop_job(member: Member) -> Outcome:
         nonlocal is_pending
         outcome = await member.jobs.stop(job)
-        is_pending = (await member.jobs.get(job))["state"] == "training"
+        is_pending = outcome.final and (await member.jobs.get(job))["state"] == "training"
         return outcome
 
     def done(_: Outcome) -> str:

@@ -144,7 +144,14 @@ async def forbidden_program(stack, tmp_path):
         stack, tmp_path, network_job({"kind": "program", "source": program.source}), allow
     )
     rounds = []
-    return Scenario(cluster, forbid, lambda: read().training_round > rounds[0] + 2, pending=0)
+
+    def has_ended():
+        job = read()
+        # After the restarts, a closing round that counts m2's update waits for it. See docs/stopping.md.
+        waits = job.training_round == rounds[0] and job.current.phase is training.Phase.CLOSING
+        return job.training_round > rounds[0] + 2 or (waits and M2 in job.current.candidates)
+
+    return Scenario(cluster, forbid, has_ended, pending=0)
 
 
 async def granted_task(stack, tmp_path):

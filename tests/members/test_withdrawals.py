@@ -6,6 +6,7 @@ import json
 import shutil
 
 import pytest
+from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.daemon.job_files import JobFileRequest
@@ -15,6 +16,7 @@ from node.app.folder.web_users import WebUsers
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
+from node.cli.main import lepton
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.contract import view
@@ -23,7 +25,7 @@ from tests.members.test_withdrawal_outages import LOGISTIC, network_job
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, client, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
-from tests.tools.tree_jobs import tree_members
+from tests.tools.tree_jobs import tree_job, tree_members
 
 M1, M2, M3 = OrgId("m1"), OrgId("m2"), OrgId("m3")
 DATA = "m2/rows"
@@ -99,6 +101,21 @@ async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_
         assert [study.hex()[:8] in note for note in questions[0].notes] == [True]
         await cluster.until(lambda: not owner.up.studies.data.workers)
         assert (await bench.ended(await bench.ask()))["state"] == "refused"
+
+
+async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_path):
+    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2], say=print) as member:
+        owner = bench.cluster[M2]
+        use_held_keys(member, owner)
+        await add_rows(bench.cluster, DATA, (owner.folder.root / "rows.csv").read_text(), tmp_path)
+        await member.data.remove("rows")
+        export = shutil.copy(owner.folder.root / "rows.csv", tmp_path / "export.csv")
+        await member.studies.approve((await bench.propose()).hex(), data=export)
+
+        listed = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(owner.folder.root), "data", "list"])
+
+        assert "an approval made: export-" in listed.output
+        assert "No longer in your vault: rows" in listed.output
 
 
 async def test_a_restored_member_voids_its_links_and_pauses_until_a_new_block():
@@ -241,3 +258,18 @@ async def test_stopping_a_job_does_not_close_the_data_of_the_next_one(tmp_path, 
 
         await members.cluster.until(lambda: rounds_of(second) > 1, WAIT_S)
         assert set(released) == {first}
+
+
+@pytest.mark.parametrize(("terms", "is_stored"), [(network_job(LOGISTIC), True), (tree_job(rounds=500), False)])
+async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(tmp_path, terms, is_stored):
+    async with tree_members(tmp_path) as members:
+        await members.approve(job := await members.propose(terms))
+        folder = members.cluster[M1].folder
+        await members.cluster.until(lambda: members.cluster[M1].up.backend.status()["job"] == job)
+        await members.connections[M1].aclose()
+        await members.cluster.kill(M1)
+
+        words = ["--dir", str(folder.root), "job", "stop", job[:8]]
+        result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
+
+        assert (result.exit_code == 0, len(WithdrawalFiles(folder).names())) == (is_stored, is_stored)

@@ -30,6 +30,7 @@ class _Kind(NamedTuple):
 _ROUND = "The others can still finish a round that already has this member's update, and earlier models keep it."
 _SUMS = "The others can still finish a query that already has this member's last sums, and they keep earlier results."
 _REPLICAS = "Members that store a replica still serve it to a recipient that has the key. Nothing sent is recalled."
+_AMENDED = "A version that it amends stays active, unless all owners have already approved the amendment."
 _BUDGET = "A training round to which this member has already committed an update can still finish."
 _KINDS: Final = {
     ("access", "cancel"): _Kind("cancellation of request {request}", _BUDGET),
@@ -43,7 +44,7 @@ _KINDS: Final = {
     ("replicas", "release"): _Kind("release of the replica of {data} at {holder}", "Its holder still stores it."),
     ("resources", "release"): _Kind("release of lease {lease}"),
     ("sharing", "unauthorize"): _Kind("revocation of {recipient}'s access to {data}", _REPLICAS),
-    ("studies", "refuse"): _Kind("refusal of study {study}", "A version that it amends stays active."),
+    ("studies", "refuse"): _Kind("refusal of study {study}", _AMENDED),
     ("studies", "withdraw"): _Kind("withdrawal from study {study}", _SUMS),
     ("tasks", "stop"): _Kind("stop of task {task}", "The others still run the items whose inputs they have."),
     ("training", "leave"): _Kind("withdrawal from job {job}", _ROUND),
