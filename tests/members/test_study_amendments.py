@@ -59,6 +59,23 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         assert "WARNING: these options no longer apply: --omit SCORE_" in included["notes"]
 
 
+async def test_an_approval_that_the_owner_took_back_only_adds_omissions():
+    async with study_cluster(2, analyst=False) as net:
+        first = await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.approve("m2")
+        mistake = await net.propose(amends=first, quota=7)
+        await net.approve("m1", "", choices={"include": ["score"], "omit": ["age"]})
+        async with client(net.cluster["m1"]) as owner:
+            await owner.studies.refuse(mistake.hex(), "That was a mistake.")
+
+        await net.propose(amends=first, quota=7)
+
+        reviewed = await review(net)
+        assert sorted(reviewed["choices"]["omit"]) == ["age", "score"]
+        assert f"changes since study {first.hex()[:8]}: quota: 7 queries (was: 99 queries)" in reviewed["notes"]
+
+
 async def test_options_carry_over_from_another_branch_under_another_spelling_or_approval_stops():
     choices = {"missing": {"score": ["7"]}, "real": {"score": ["999"]}, "drop_incomplete": ["score"]}
     async with study_cluster(1, analyst=False) as net:
@@ -137,3 +154,12 @@ async def test_approval_warns_that_a_lost_record_had_options():
         assert any(
             "is lost, so its options, such as --omit" in note for note in (await review(net, "rows.csv"))["notes"]
         )
+        with pytest.raises(OperatorRefusal, match="cannot reuse your earlier approval"):
+            await review(net)
+
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.propose(amends=net.id)
+
+        reviewed = await review(net)
+        assert reviewed["choices"]["omit"] == ["score"]
+        assert not any("is lost" in note for note in reviewed["notes"])

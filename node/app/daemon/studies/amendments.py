@@ -1,6 +1,6 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import Any
 
@@ -9,7 +9,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import Plan
 from node.authoring.files.plan_changes import changes
 from node.base.ports import StateReader
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
@@ -33,6 +33,15 @@ def approved_versions(state: StateReader, org: OrgId, study: StudyView) -> list[
     ]
 
 
+def standing_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
+    """The `approved_versions`, except those that the member refused or withdrew from before they took effect."""
+    return [
+        version
+        for version in approved_versions(state, org, study)
+        if version.ended_by != org or len(version.approvals) == len(version.terms.owners)
+    ]
+
+
 def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
     """A version that was proposed after this one, and that the member has approved.
 
@@ -46,7 +55,7 @@ def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | No
     """What to compare an amendment with: for an owner, the last version that it approved, or else the first."""
     if study.terms.amends is None:
         return None
-    if approved := approved_versions(state, org, study):
+    if approved := standing_versions(state, org, study):
         return approved[0]
     return studies.study(
         view(state, studies.CONTRACT), study.origin if org in study.terms.owners else study.terms.amends
@@ -80,6 +89,16 @@ def carried_choices(earlier: Sequence[tuple[Plan, Choices]], plan: Plan) -> Choi
                         fields[field].append(column)
                 break
     return Choices.model_validate(fields | {"trim_cohorts": earlier[0][1].trim_cohorts if earlier else None})
+
+
+def unrecorded_versions(versions: Sequence[StudyView], recorded: Collection[Digest], plan: Plan) -> Iterator[StudyView]:
+    """The versions, given newest first, whose record is lost although no later one has replaced its choices."""
+    undecided = set(plan.columns)
+    for version in versions:
+        if version.id in recorded:
+            undecided -= set(plan_of(version).columns)
+        elif spellings(undecided, plan_of(version).columns):
+            yield version
 
 
 def lost_drops(choices: Choices, plan: Plan) -> list[str]:

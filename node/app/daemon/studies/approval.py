@@ -2,8 +2,8 @@
 
 import asyncio
 import re
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,6 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.studies.amendments import (
     approved_versions,
@@ -21,7 +22,9 @@ from node.app.daemon.studies.amendments import (
     lost_drops,
     merged,
     spellings,
+    standing_versions,
     study_changes,
+    unrecorded_versions,
 )
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
@@ -156,16 +159,15 @@ class StudyApprovals:
             added = Choices.model_validate(fields)
         except ValidationError as error:
             raise OperatorRefusal(f"invalid choices: {describe_errors(error)}") from error
-        plan, versions = plan_of(study), approved_versions(self._state, self._org, study)
+        plan, versions = plan_of(study), standing_versions(self._state, self._org, study)
         for name in include:
             plan.column(name)
-        stored = [await asyncio.to_thread(self._stored, version, options) for version in versions]
-        earlier = [
-            (plan_of(version), Choices.model_validate_json(own.choices))
-            for version, own in zip(versions, stored, strict=True)
-            if own is not None
-        ]
-        carried, last = carried_choices(earlier, plan), stored[0] if stored else None
+        approved = approved_versions(self._state, self._org, study)
+        last = await asyncio.to_thread(self._reusable, versions[0], options) if versions else None
+        records = await asyncio.to_thread(self._choices_of, approved)
+        earlier = [records[version.id] for version in versions if version.id in records]
+        # Of an approval that was taken back, only what it omitted still applies.
+        carried = merged(carried_choices(earlier, plan), Choices(omit=carried_choices([*records.values()], plan).omit))
         hints = () if last is None else last.read_as
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = lost_drops(earlier[0][1], plan) if earlier else []
@@ -199,8 +201,7 @@ class StudyApprovals:
         notes += [
             f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so its options, such as "
             "--omit, no longer apply"
-            for version, own in zip(versions, stored, strict=True)
-            if own is None
+            for version in unrecorded_versions(approved, records, plan)
         ]
         return replace(chosen, choices=choices, notes=tuple(notes))
 
@@ -212,7 +213,15 @@ class StudyApprovals:
         selection = read_selection(self._folder.approvals, version.id, approval.data)
         return None if selection is None else without_fingerprint(_name_of(selection))
 
-    def _stored(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
+    def _choices_of(self, versions: Sequence[StudyView]) -> dict[Digest, tuple[Plan, Choices]]:
+        """The plan and the choices of each version whose record is not lost, in the same order. Blocking."""
+        records = {}
+        for version in versions:
+            with suppress(AnalyticsError):
+                records[version.id] = plan_of(version), Choices.model_validate_json(self._data.choices(version).choices)
+        return records
+
+    def _reusable(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
         """Naming the data again is the remedy for a lost record. Blocking."""
         try:
             return self._data.choices(version)
@@ -346,7 +355,7 @@ class StudyApprovals:
                 f"earlier queries pooled other data owners, so comparing results can reveal the sums of {names}; "
                 "each site therefore applies the cell rules to its own rows"
             )
-        earlier = next(iter(approved_versions(self._state, self._org, study)), None)
+        earlier = next(iter(standing_versions(self._state, self._org, study)), None)
         if earlier is not None and earlier.asked:
             try:
                 is_same = (await asyncio.to_thread(self._data.choices, earlier)).sha256 == sha256
