@@ -322,7 +322,7 @@ class Data:
     async def remove(self, name: str, *, version: int | None = None) -> Removed:
         """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
 
-        Its ledger entry and other members' replicas remain.
+        Its ledger entry, its other versions, its grants and other members' replicas remain.
         """
         session, vault = self._session, await self._session.vault()
         if (damage := find_corruption(vault, name, version)) is not None:
@@ -344,7 +344,9 @@ class Data:
         warning = (
             "It can then be restored only from other members' replicas." if live_replicas else "This cannot be undone."
         )
-        uses = self._read_uses(selected)
+        uses, remaining = self._read_uses(selected, records.look(short_name)[0])
+        for note in remaining:
+            session.say(note)
         notes = tuple(use.effect for use in uses)
         session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}", notes=notes))
         for withdrawal in filter(None, (use.withdrawal for use in uses)):
@@ -371,14 +373,17 @@ class Data:
         origin = Origin(source, query, new.schema, snapshot.file.digest)
         return await register_version(self._session, vault, stream, new, in_rows, origin.to_bytes())
 
-    def _read_uses(self, version: Version) -> Sequence["Use"]:
+    def _read_uses(self, version: Version, stored: Sequence[Version]) -> tuple[Sequence["Use"], Sequence[str]]:
+        """The uses that end with a version, and notes on those that go on."""
         # Imported lazily: loads the catalogue of programs.
-        from node.api.data_uses import uses_of
+        from node.api.data_uses import remaining_uses, uses_of
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
-            return ()
+            return (), ()
+        org = self._session.settings.org_id
         with closing(SqliteReader(ledger, frozen=True)) as state:
-            return tuple(uses_of(state, self._session.settings.org_id, version.data, version.root))
+            ending = tuple(uses_of(state, org, version.data, version.root))
+            return ending, tuple(remaining_uses(state, org, version, stored))
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:

@@ -1,13 +1,16 @@
 """Finds the open jobs, studies and tasks that use a version of a data set. Works without the daemon."""
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from node.app.daemon.queries.grants import read_grants
 from node.app.folder.withdrawals import Withdrawal
 from node.app.tasks.policy import versions_read
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.edge.vault import Version
 from node.ledger.contracts import studies, tasks, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState
@@ -18,6 +21,7 @@ from node.ledger.contracts.training import JobState
 class Use:
     """A use that ends with the data."""
 
+    name: str
     effect: str
     withdrawal: Withdrawal | None = None
     """What tells the other members not to wait for this one."""
@@ -31,16 +35,39 @@ def uses_of(state: StateReader, org: OrgId, data: str, root: Digest) -> Iterator
         name = f"job {job.id.hex()[:8]} ({job.name})"
         if is_read and job.state is JobState.PROPOSED:
             refusal = Withdrawal(training.CONTRACT, "refuse", encode(training.Refuse(job.id, "")))
-            yield Use(f"This member refuses {name}, which ends it.", refusal)
+            yield Use(name, f"This member refuses {name}, which ends it.", refusal)
         elif is_read and job.active and not job.is_left_out(org):
             leave = Withdrawal(training.CONTRACT, "leave", encode(training.Leave(job.id, "")))
-            yield Use(f"This member leaves {name}. Its earlier updates remain in the model.", leave)
+            yield Use(name, f"This member leaves {name}. Its earlier updates remain in the model.", leave)
     for study in studies.studies_of(view(state, studies.CONTRACT), org):
         approval = study.approval_of(org)
         if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None and approval.data == root:
-            yield Use(f"This member answers no more queries in study {study.id.hex()[:8]} ({study.terms.name}).")
+            name = f"study {study.id.hex()[:8]} ({study.terms.name})"
+            yield Use(name, f"This member answers no more queries in {name}.")
     book = view(state, tasks.NAME)
     for id_ in tasks.active(book):
         task = tasks.task(book, id_)
         if task is not None and root in versions_read(state, task, data):
-            yield Use(f"This member runs and releases nothing more for task {id_.hex()[:8]} ({task.terms.name}).")
+            name = f"task {id_.hex()[:8]} ({task.terms.name})"
+            yield Use(name, f"This member runs and releases nothing more for {name}.")
+
+
+def remaining_uses(state: StateReader, org: OrgId, deleted: Version, stored: Sequence[Version]) -> Iterator[str]:
+    """Notes on what deleting one of the `stored` versions does not end: the others, and the grants of the data set."""
+    for other in (version for version in stored if version.number != deleted.number):
+        users = ", ".join(use.name for use in uses_of(state, org, other.data, other.root))
+        command = f"lepton data remove {shlex.quote(other.data)} --version {other.number}"
+        in_use = f", in use by {users}" if users else ""
+        yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: {command}"
+    for grant in read_grants(state, org):
+        if grant["data"] == deleted.data and grant["state"] == "granted" and grant["recipient"] != org:
+            is_request = grant["operation"] != "any"
+            command = (
+                f"revoke {grant['id'][:8]} --why REASON"
+                if is_request
+                else f"unauthorize {deleted.name} --to {grant['recipient']}"
+            )
+            yield (
+                f"WARNING: {grant['recipient']} can go on using what it has fetched, also in running jobs and studies. "
+                f"To end its grant, run: lepton data {command}"
+            )

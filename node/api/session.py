@@ -170,7 +170,8 @@ class Session:
                 matches: list[T] = read(topic.name, state, arguments)
                 if len(matches) == 1:
                     return matches
-                error.args = (f"{error}\nIts ledger has {len(matches)} matches, so first check the id or name.",)
+            advice = "Nothing was stored, because its copy of the ledger has no single match. Check the name or id"
+            error.args = (f"{error}\n{advice}, or give the full id.",)
             raise
 
     async def require_members(self, orgs: Iterable[str]) -> list[str]:

@@ -12,7 +12,7 @@ from node.api import Member, Outcome
 from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
-from node.app.folder.vaults import stored_names
+from node.app.folder.vaults import stored_versions
 from node.cli import access, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
@@ -235,6 +235,7 @@ def remove(
     """Delete a data set version and its key from your vault.
 
     This ends every job, query and task on it at this member; the prompt lists them. Its record stays on the ledger.
+    Other versions stay in use, and grants stay in force until you revoke them.
     Replicas at other members remain until you release each one with `lepton data release`.
 
     Example: lepton data remove patients --version 1
@@ -281,12 +282,16 @@ def list_data(context: typer.Context, json: Json = False) -> None:
 def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:
     """The table is from the ledger, which lacks imported files and never forgets a data set."""
     org = read_settings(root).org_id
-    stored = set(stored_names(Folder(root), org))
-    registered = {data["data"].removeprefix(f"{org}/") for data in listed if data["data"].startswith(f"{org}/")}
-    if names := sorted(stored - registered):
+    stored = stored_versions(Folder(root), org)
+    own = (data for data in listed if data["data"].startswith(f"{org}/"))
+    latest = {data["data"].removeprefix(f"{org}/"): data["version"] for data in own}
+    if names := sorted(stored.keys() - latest):
         print_text(f"Only in your vault, such as the copies that an approval made: {', '.join(names)}")
-    if names := sorted(registered - stored):
+    if names := sorted(latest.keys() - stored):
         print_text(f"No longer in your vault: {', '.join(names)}")
+    for name, numbers in stored.items():
+        if numbers != [latest.get(name, numbers[0])]:
+            print_text(f"Versions of {name} in your vault: {', '.join(map(str, numbers))}")
 
 
 def _data_set_row(data: DataSet) -> tuple[object, ...]:

@@ -265,7 +265,8 @@ def withdraw(
 
     This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
     queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
-    approved.
+    approved. The other versions that you approved end too, unless you withdraw your own pending amendment. To reject
+    only another member's amendment, use `lepton study refuse`.
 
     Example: lepton study withdraw 5be1
     """

@@ -19,11 +19,13 @@ from node.base.types import Digest, OrgId
 from node.cli.main import lepton
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
+from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
+from node.operator import DaemonUnreachable
 from node.testing.cluster import Cluster
 from tests.members.test_withdrawal_outages import LOGISTIC, network_job
 from tests.tools.proposals import proposal
-from tests.tools.sharing import add_rows, client, say, use_held_keys
+from tests.tools.sharing import add_rows, client, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, Studies, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
 
@@ -101,6 +103,26 @@ async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_
         assert [study.hex()[:8] in note for note in questions[0].notes] == [True]
         await cluster.until(lambda: not owner.up.studies.data.workers)
         assert (await bench.ended(await bench.ask()))["state"] == "refused"
+
+
+async def test_deleting_a_version_names_the_versions_and_grants_that_stay_in_use(tmp_path):
+    notes = []
+    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2], say=notes.append) as member:
+        cluster, owner = bench.cluster, bench.cluster[M2]
+        use_held_keys(member, owner)
+        rows = (owner.folder.root / "rows.csv").read_text()
+        await add_rows(cluster, DATA, rows, tmp_path)
+        study = await bench.propose()
+        await bench.approve(M2, "", data_set=DATA)
+        await add_rows(cluster, DATA, rows + rows.splitlines(keepends=True)[1], tmp_path)
+        granted = await grant(cluster, DATA, M1, Operation.TRAIN)
+
+        await member.data.remove("rows")
+
+        listed = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(owner.folder.root), "data", "list"])
+        assert notes[0].startswith(f"version 1 stays in your vault, in use by study {study.hex()[:8]}")
+        assert f"lepton data revoke {granted.hex()[:8]}" in notes[1]
+        assert "Versions of rows in your vault: 1\n" in listed.output
 
 
 async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_path):
@@ -206,6 +228,8 @@ async def test_a_stopped_member_warns_of_a_withdrawal_that_matches_nothing():
             for path in folder.root.glob("ledger.sqlite*"):
                 path.rename(path.with_name(f"lost-{path.name}"))
             folder.genesis.touch()
+            with pytest.raises(DaemonUnreachable, match=r"Nothing was stored.*give the full id"):
+                await member.studies.withdraw(study.hex()[:8])
             after_restore = await member.requests.revoke("ab" * 32, "The study is over.")
 
         assert "check the names and ids" in mistyped.notes[0]

@@ -26,9 +26,10 @@ def vault_of(folder: Folder, org: OrgId, keys: Sequence[HeldKey]) -> Vault:
     return Vault(folder.vault, org, secrets, PublicKey(keys[0].public), FileSealer(*secrets), write_private)
 
 
-def stored_names(folder: Folder, org: OrgId) -> list[str]:
-    """The names of the member's own data sets in its vault, registered or not. Needs no key. Raises `OSError`."""
-    return Records(folder.vault / "sets", org, write_private, "").names()
+def stored_versions(folder: Folder, org: OrgId) -> dict[str, list[int]]:
+    """The versions of the member's own data sets in its vault, registered or not. Needs no key. Raises `OSError`."""
+    records = Records(folder.vault / "sets", org, write_private, "")
+    return {name: records.numbers(name) for name in records.names()}
 
 
 def write_private(path: Path, content: bytes) -> None:

@@ -103,16 +103,16 @@ class Records:
         """The names of all data sets, sorted."""
         if not self._folder.is_dir():
             return []
-        return sorted(place.name for place in self._folder.iterdir() if self._numbers(place.name))
+        return sorted(place.name for place in self._folder.iterdir() if self.numbers(place.name))
 
     def versions(self, name: str) -> list[Version]:
         """All versions of the data set, oldest first. Raises `VersionDamaged`."""
-        return [self.version(name, number) for number in self._numbers(name)]
+        return [self.version(name, number) for number in self.numbers(name)]
 
     def look(self, name: str) -> tuple[list[Version], list[Damage]]:
         """All readable versions, oldest first, and the damaged ones."""
         versions, damages = [], []
-        for number in self._numbers(name):
+        for number in self.numbers(name):
             try:
                 versions.append(self._read(name, number))
             except VersionDamaged as error:
@@ -121,7 +121,7 @@ class Records:
 
     def version(self, name: str, number: int | None = None) -> Version:
         """A version; by default the newest. Raises `VersionNotFound`, `VersionDamaged`."""
-        numbers = self._numbers(name)
+        numbers = self.numbers(name)
         if not numbers:
             raise VersionNotFound(
                 f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list"
@@ -149,7 +149,7 @@ class Records:
         """The number for a new version. Numbers of deleted versions are not used again."""
         marker = self._folder / name / "last"
         removed = int(marker.read_text()) if marker.exists() else 0
-        return max([removed, *self._numbers(name)]) + 1
+        return max([removed, *self.numbers(name)]) + 1
 
     def keep(self, version: Version) -> None:
         """Write or replace a version's record. Raises `OSError`."""
@@ -173,7 +173,7 @@ class Records:
             self.origin_path(version).unlink(missing_ok=True)
         for suffix in (".json", ".chunks"):
             (folder / f"{version.number:06}{suffix}").unlink(missing_ok=True)
-        if not self._numbers(version.name):
+        if not self.numbers(version.name):
             # A damaged record does not tell which file is its own.
             for path in folder.glob("*.origin"):
                 path.unlink()
@@ -186,7 +186,8 @@ class Records:
         """The file that says how a version was made. It is not part of the record, which replicas include."""
         return self._folder / version.name / f"{version.id.hex()}.origin"
 
-    def _numbers(self, name: str) -> list[int]:
+    def numbers(self, name: str) -> list[int]:
+        """The numbers of the stored versions, in ascending order."""
         return sorted(int(path.stem) for path in (self._folder / name).glob("[0-9]*.json"))
 
     def _read(self, name: str, number: int) -> Version:
