@@ -80,6 +80,8 @@ class Removed:
     """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
     is_damaged: bool = False
     """Whether the version's metadata was corrupt."""
+    ended: tuple[str, ...] = ()
+    """The jobs, studies and tasks that were using it at this member."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -351,7 +353,8 @@ class Data:
         session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}", notes=notes))
         for withdrawal in filter(None, (use.withdrawal for use in uses)):
             WithdrawalFiles(Folder(session.folder)).add(withdrawal)
-        return Removed(selected.number, await run_in_thread(lambda: vault.remove(selected)), live_replicas)
+        strays = await run_in_thread(lambda: vault.remove(selected))
+        return Removed(selected.number, strays, live_replicas, ended=tuple(use.name for use in uses))
 
     async def _register_snapshot(
         self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: NewVersion, progress: Progress

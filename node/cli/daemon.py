@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
-from node.app.folder.settings import read_settings
+from node.app.folder.settings import Folder, read_settings
 from node.cli.basics import MemberFolder, print_text
 from node.operator import LISTED_MAX, OperatorClient
 
@@ -20,6 +20,12 @@ def call_daemon(member: MemberFolder, call: Callable[[OperatorClient], Awaitable
             return await call(client)
 
     return asyncio.run(connect_and_call())
+
+
+def print_pending_hint(member: MemberFolder) -> None:
+    """Print a hint below a list from the ledger, if the ledger lacks some of this member's withdrawals."""
+    if any(Folder(member.dir).withdrawals.glob("*.call")):
+        print_text("This list doesn't show withdrawals that are pending. To see them, run: lepton status")
 
 
 def print_truncation_hint(entries: Sequence[Any], command: str) -> None:

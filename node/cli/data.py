@@ -26,7 +26,7 @@ from node.cli.basics import (
     print_text,
 )
 from node.cli.common import call_member, report
-from node.cli.daemon import print_truncation_hint
+from node.cli.daemon import print_pending_hint, print_truncation_hint
 from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
@@ -234,7 +234,7 @@ def remove(
 ) -> None:
     """Delete a data set version and its key from your vault.
 
-    This ends every job, query and task on it at this member; the prompt lists them. Its record stays on the ledger.
+    This ends every job, query and task on it at this member; the command lists them. Its record stays on the ledger.
     Other versions stay in use, and grants stay in force until you revoke them.
     Replicas at other members remain until you release each one with `lepton data release`.
 
@@ -242,6 +242,8 @@ def remove(
     """
     removed = call_member(context.obj, lambda member: member.data.remove(name, version=version), yes=yes)
     console.print(f"Deleted version {removed.version} of {name}.")
+    if removed.ended:
+        print_text(f"That ended its use in: {', '.join(removed.ended)}")
     if removed.strays.fault:
         console.print(
             f"Could not delete its chunks: {removed.strays.fault}. To retry, run: lepton data verify",
@@ -277,6 +279,7 @@ def list_data(context: typer.Context, json: Json = False) -> None:
     _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)
     show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
+    print_pending_hint(context.obj)
 
 
 def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:

@@ -273,7 +273,7 @@ def withdraw(
     # Imported lazily: it builds the models of all queries.
     from node.api.study_text import WITHOUT_ALLOWED, WITHOUT_DENIED
 
-    choice = WITHOUT_ALLOWED if allow_without_me else f"{WITHOUT_DENIED} Consent that you gave earlier still applies."
+    choice = WITHOUT_ALLOWED if allow_without_me else f"{WITHOUT_DENIED} If you allowed that earlier, it stays allowed."
     publish(
         context.obj,
         lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),

@@ -163,3 +163,16 @@ async def test_approval_warns_that_a_lost_record_had_options():
         reviewed = await review(net)
         assert reviewed["choices"]["omit"] == ["score"]
         assert not any("is lost" in note for note in reviewed["notes"])
+
+
+async def test_approval_does_not_claim_that_the_data_differs_if_the_record_is_lost():
+    async with study_cluster(2, analyst=False) as net:
+        first = await net.start()
+        await net.run()
+        for path in net.cluster["m1"].folder.approvals.glob(f"{first.hex()}*"):
+            path.unlink()
+
+        await net.propose(amends=first)
+
+        (note,) = [note for note in (await review(net, "rows.csv"))["notes"] if "the data that answered" in note]
+        assert note.startswith("cannot tell whether")

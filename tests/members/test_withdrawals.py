@@ -98,8 +98,9 @@ async def test_deleting_a_data_set_stops_its_worker_and_refuses_new_queries(tmp_
 
         async with client(owner, confirm=questions.append) as member:
             use_held_keys(member, owner)
-            await member.data.remove("rows")
+            removed = await member.data.remove("rows")
 
+        assert [study.hex()[:8] in name for name in removed.ended] == [True]
         assert [study.hex()[:8] in note for note in questions[0].notes] == [True]
         await cluster.until(lambda: not owner.up.studies.data.workers)
         assert (await bench.ended(await bench.ask()))["state"] == "refused"
@@ -297,3 +298,15 @@ async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(
         result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
 
         assert (result.exit_code == 0, len(WithdrawalFiles(folder).names())) == (is_stored, is_stored)
+
+
+async def test_lists_say_that_they_lack_a_pending_withdrawal():
+    async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2]):
+        study, folder = await bench.start(), bench.cluster[M2].folder
+        await bench.cluster.kill(M1)
+        WithdrawalFiles(folder).add(Withdrawal("studies", "withdraw", encode(studies.Withdraw(study, ""))))
+
+        for noun in ("study", "job", "data"):
+            listed = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(folder.root), noun, "list"])
+
+            assert "withdrawals that are pending" in listed.output

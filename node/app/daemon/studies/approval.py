@@ -357,15 +357,13 @@ class StudyApprovals:
             )
         earlier = next(iter(standing_versions(self._state, self._org, study)), None)
         if earlier is not None and earlier.asked:
+            answered, k = f"the data that answered study {earlier.id.hex()[:8]}", plan_of(study).k
+            risk = "comparing results reveals the sums of the rows that differ, so approve it only if"
             try:
-                is_same = (await asyncio.to_thread(self._data.choices, earlier)).sha256 == sha256
+                if (await asyncio.to_thread(self._data.choices, earlier)).sha256 != sha256:
+                    notes.append(f"this is not {answered}: {risk} at least {k} rows do")
             except AnalyticsError:
-                is_same = False
-            if not is_same:
-                notes.append(
-                    f"this is not the data that answered study {earlier.id.hex()[:8]}: comparing results reveals the "
-                    f"sums of the rows that differ, so approve it only if at least {plan_of(study).k} rows do"
-                )
+                notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
         return notes
 
     def _study(self, id_: Digest) -> StudyView:
