@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.learning.data.advice import codes_among
-from node.learning.data.parsing import has_label, parse_floats
+from node.learning.data.parsing import is_example, parse_floats
 from node.learning.data.table import checked_batches, open_columns
 from node.learning.spec.columns import Boolean, Categorical, Numeric, Survival
 from node.learning.spec.recipe import Recipe
@@ -56,7 +56,7 @@ def _describe(recipe: Recipe, path: Path, read_as: Sequence[str]) -> str:
     names = {*numeric, *closed}
     for batch in checked_batches(path, opened.batches):
         table = pa.Table.from_batches([batch.cells])
-        table = table.filter(pa.array(has_label(recipe, table)))
+        table = table.filter(pa.array(is_example(recipe, table)))
         for name in names:
             found = pc.value_counts(as_text(plain(table[name].combine_chunks())).drop_null())
             counts[name].update(dict(zip(*(field.to_pylist() for field in found.flatten()), strict=True)))

@@ -89,7 +89,18 @@ def parse_rows(
     return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
-def has_label(recipe: Recipe, table: pa.Table) -> Mask:
+def is_example(recipe: Recipe, table: pa.Table) -> Mask:
+    """Return a mask of the rows that have a label, and whose sample weight is not 0.
+
+    The others are excluded before anything is counted, so that they cannot make a small group look large enough.
+    """
+    if recipe.weight is None:
+        return _has_label(recipe, table)
+    is_weighted: Mask = parse_floats(_normalize_cells(table[recipe.weight]), ())[0] != 0
+    return _has_label(recipe, table) & is_weighted
+
+
+def _has_label(recipe: Recipe, table: pa.Table) -> Mask:
     """Return a mask of the rows whose label is neither empty nor a missing code. An invalid label counts as one."""
     if isinstance(label := recipe.label, Survival):
         return _has_time_and_event(label, table)
@@ -121,10 +132,10 @@ def _normalize_cells(column: pa.ChunkedArray) -> pa.Array:
 def _weights(recipe: Recipe, column: _Column) -> Floats:
     values = _floats(column, (), "sample weights must be numeric")
     column.reject_where(np.isnan(values), "the sample weight is missing; fill it in, or remove the row")
-    column.reject_where(values <= 0, "the sample weight must be greater than 0; remove rows that should not count")
+    column.reject_where(values < 0, "the sample weight is negative; use 0 for rows that should not count")
     if recipe.family.weight_range is not None:
         low, high = recipe.family.weight_range
-        limits = f"{recipe.family.name} need sample weights from {low:g} to {high:g}; rescale them, or remove the row"
+        limits = f"{recipe.family.name} need sample weights of 0, or from {low:g} to {high:g}; rescale them"
         column.reject_where((values < low) | (values > high), limits)
     return values
 
@@ -294,7 +305,7 @@ def _has_time_and_event(label: Survival, table: pa.Table) -> Mask:
 
 
 def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
-    """Parse the label of rows that `has_label` kept."""
+    """Parse the label of rows that `is_example` kept."""
     column = _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows)
     match recipe.label:
         case Survival():

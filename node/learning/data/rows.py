@@ -61,7 +61,7 @@ class Rows:
     read_as: tuple[str, ...] = ()
     """The hints that the file was read with. Any further pass over it needs the same."""
     kept: Mask | None = None
-    """Which of the file's rows these are, if some were excluded because their label is missing."""
+    """Which of the file's rows these are, if some were excluded for a missing label or a weight of 0."""
     value_labelled: frozenset[str] = frozenset()
     """The columns whose categories are the value labels of an SPSS or Stata file."""
     nonresponses: Mapping[str, Collection[float]] = field(default_factory=dict)
@@ -74,7 +74,7 @@ class Rows:
 
     @property
     def unlabelled(self) -> int:
-        """The number of the file's rows that were excluded because their label is missing."""
+        """The number of the file's rows that were excluded for a missing label or a weight of 0."""
         return 0 if self.kept is None else len(self.kept) - self.count
 
     def select_kept(self, values: np.ndarray[Any, Any]) -> np.ndarray[Any, Any]:

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from node import tables
 from node.learning.data.holdout import held_out_mask
-from node.learning.data.parsing import has_label, parse_rows, select_rows
+from node.learning.data.parsing import is_example, parse_rows, select_rows
 from node.learning.data.rows import Codes, Mask, RowNumbers, Rows
 from node.learning.data.table import (
     checked_batches,
@@ -199,7 +199,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
     # The only note on such a column is that it is empty, which all blocks must agree on.
     notes_of: dict[str, tuple[str, ...]] = {}
     for block in file.blocks(file.opened.names):
-        masks.append(has_label(recipe, block[0]))
+        masks.append(is_example(recipe, block[0]))
         if not masks[-1].any():
             continue
         cells, rows = select_rows(*block, masks[-1])

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
-from node.learning.data.parsing import format_names, has_label, parse_rows, select_rows
+from node.learning.data.parsing import format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Mask, RowNumbers, Rows
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.recipe import Recipe
@@ -31,7 +31,7 @@ from node.tables import (
 
 
 def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """Read the rows in file order, with labels if `labelled`, which excludes rows that have none.
+    """Read the rows in file order, with labels if `labelled`, which excludes rows that have none, or weight 0.
 
     Raises `LearnerError`.
     """
@@ -100,7 +100,7 @@ def collect_rows(
     table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
-    kept = has_label(recipe, table) if labelled else np.ones(len(rows), np.bool_)
+    kept = is_example(recipe, table) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
     parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), labelled=labelled)
     parsed = replace(
@@ -114,19 +114,30 @@ def collect_rows(
 
 
 def require_labels(recipe: Recipe, path: Path, kept: Mask) -> None:
-    """Raise `LearnerError` if `has_label` kept no row."""
-    if not kept.any():
+    """Raise `LearnerError` if `is_example` kept no row."""
+    if kept.any():
+        return
+    if recipe.weight is not None:
         raise LearnerError(
-            f"{path.name} has no labelled rows: {_label_source(recipe)} is empty or a missing code in every row."
+            f"{path.name} has no rows to use: in every row, {_why_excluded(recipe)}. Check these columns, or run the "
+            "job without this data."
         )
+    raise LearnerError(
+        f"{path.name} has no labelled rows: {_label_source(recipe)} is empty or a missing code in every row."
+    )
 
 
 def with_exclusions(recipe: Recipe, rows: Rows, kept: Mask) -> Rows:
     """Record which of the file's rows `rows` are, and tell the owner how many were excluded."""
     if kept.all():
         return rows
-    note = f"excluded {len(kept) - rows.count:,} of {len(kept):,} rows, in which {_label_source(recipe)} is missing"
+    note = f"excluded {len(kept) - rows.count:,} of {len(kept):,} rows, in which {_why_excluded(recipe)}"
     return replace(rows, notes=(note, *rows.notes), kept=kept)
+
+
+def _why_excluded(recipe: Recipe) -> str:
+    weightless = "" if recipe.weight is None else f" or the sample weight {recipe.weight} is 0"
+    return f"{_label_source(recipe)} is missing{weightless}"
 
 
 def _label_source(recipe: Recipe) -> str:

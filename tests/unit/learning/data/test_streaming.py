@@ -119,7 +119,7 @@ def test_summary_and_features_equal_those_of_loaded_rows(tmp_path, name, fields)
         ({"day": {200: "2024-02-30"}, "flag": {1: "2"}}, "day, row 200: not a date"),
         ({"flag": {250: "2"}}, "flag, row 250: expected true or false"),
         ({"y": dict.fromkeys(range(50, ROWS, 50), "2")}, 'row 50: the label must be 0 or 1. .* Map .* add "2"'),
-        ({"w": {299: "0"}}, "w, row 299: the sample weight"),
+        ({"w": {299: "-1"}}, "w, row 299: the sample weight"),
     ],
 )
 def test_errors_equal_those_of_loaded_rows(tmp_path, changes, message):

@@ -155,10 +155,10 @@ def test_a_row_counts_as_much_as_its_weight_says(tmp_path, how):
 
 def test_weights_that_mean_nothing_are_refused(tmp_path):
     rows = tmp_path / "rows.csv"
-    rows.write_text("x,sure,y\n" + "1,1,0\n2,0,1\n" * 30)
+    rows.write_text("x,sure,y\n" + "1,1,0\n2,-1,1\n" * 30)
     declared = {**json.loads(recipe("y", ["x"])), "weight": "sure"}
 
-    with pytest.raises(LearnerError, match="Column sure, row 2: the sample weight must be greater than 0"):
+    with pytest.raises(LearnerError, match="Column sure, row 2: the sample weight is negative"):
         train_baseline(json.dumps(declared).encode(), [rows], 1)
     with pytest.raises(LearnerError, match="sure cannot also be an input"):
         JobSpec.parse(json.dumps({**declared, "columns": [{"kind": "numeric", "name": "sure"}]}).encode())
