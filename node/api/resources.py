@@ -13,7 +13,9 @@ from node.api.session import Session
 from node.api.shapes import Lease, Lending
 from node.authoring.files.checks.compute import lease_problems, length_problems, offer_problems
 from node.authoring.files.protection_tables import UPGRADE
+from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import describe_errors
+from node.base.file_limits import OversizedError
 from node.common.units import duration_ms, rate_mbit_s, size_mb
 from node.ledger.contracts.resources import (
     BANDWIDTH_MBIT_S_MIN,
@@ -224,9 +226,11 @@ def _reasons(why_not: dict[str, str | None]) -> str:
 
 def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
     try:
-        spec = OfferFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
+        spec = OfferFile.model_validate(parse_toml(read_config_text(path)))
     except OSError as error:
         raise InvalidArgument(f"cannot read {path}: {error.strerror}") from error
+    except OversizedError as error:
+        raise InvalidArgument(f"{path} {error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise InvalidArgument(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:

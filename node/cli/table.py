@@ -9,6 +9,8 @@ import typer
 
 from node.api.converting import NotConverted
 from node.api.tables import Checked
+from node.base.config_files import read_config_text
+from node.base.file_limits import OversizedError
 from node.cli.basics import INTEGER_MAX, CommandError, Json, console, print_json, print_note, print_table
 from node.cli.common import call_member
 from node.cli.draft_options import ReadAs
@@ -193,6 +195,8 @@ def _validation_json(fit: "Fit") -> dict[str, Any]:
 
 def _read_text(path: Path) -> str:
     try:
-        return path.read_text("utf-8-sig")
+        return read_config_text(path)
+    except OversizedError as error:
+        raise CommandError(f"{path} {error}") from error
     except UnicodeDecodeError as error:
         raise CommandError(f"{path} is not UTF-8 text; save it as UTF-8") from error

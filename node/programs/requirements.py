@@ -4,7 +4,6 @@ A folder declares them in requirements.txt, and any program can use inline scrip
 """
 
 import shlex
-import tomllib
 from importlib import metadata
 from pathlib import Path
 from typing import Final
@@ -14,7 +13,9 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
+from node.base.config_files import parse_toml
 from node.base.errors import ExplainedError
+from node.base.file_limits import OversizedError
 from node.programs.bundle import files_in
 
 REQUIREMENTS_MAX: Final = 100
@@ -109,8 +110,10 @@ def _inline_dependencies(module: str) -> list[str]:
     if not is_closed:
         return []
     try:
-        dependencies = tomllib.loads(block.replace("\n#", "\n")).get("dependencies", [])
-    except (tomllib.TOMLDecodeError, RecursionError) as error:
+        dependencies = parse_toml(block.replace("\n#", "\n")).get("dependencies", [])
+    except OversizedError as error:
+        raise RequirementError(f"The program's `# /// script` block {error}") from error
+    except ValueError as error:
         raise RequirementError(f"The program's `# /// script` block is not valid TOML: {error}") from error
     if not isinstance(dependencies, list):
         raise RequirementError("`dependencies` in the program's `# /// script` block must be a list of strings.")

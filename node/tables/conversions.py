@@ -1,6 +1,5 @@
 """Parses a conversions file and applies it to batches of rows."""
 
-import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Context, Decimal
@@ -11,13 +10,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from node.base.config_files import parse_toml, require_size
 from node.base.errors import describe_errors
+from node.base.file_limits import OversizedError
 from node.tables.errors import TableError
 from node.tables.raw import COLUMNS_MAX, Batch
 from node.tables.typed import as_python, as_text, plain, typed
 from node.tables.validation import Misfit, shown_value
 
-CONVERSIONS_BYTES_MAX = 1 << 20
 VALUES_MAX = 10_000
 """Maximum number of entries in one map or list."""
 
@@ -94,14 +94,14 @@ class Converted:
 
 def read_conversions(text: str) -> Conversions:
     """Parse a conversions file. Raises `TableError` naming the invalid field."""
-    if len(text) > CONVERSIONS_BYTES_MAX:
-        raise TableError(f"the conversions file is longer than {CONVERSIONS_BYTES_MAX} characters")
     try:
-        return Conversions.model_validate(tomllib.loads(text))
+        require_size(len(text))
+        return Conversions.model_validate(parse_toml(text))
     except ValidationError as error:
         raise TableError(f"invalid conversions file: {describe_errors(error)}") from error
-    except (ValueError, RecursionError) as error:
-        # Python also raises these for numbers that are too long and lists that are nested too deeply.
+    except OversizedError as error:
+        raise TableError(f"the conversions file {error}") from error
+    except ValueError as error:
         raise TableError(f"the conversions file is not valid TOML: {error}") from error
 
 

@@ -43,7 +43,9 @@ from urllib.parse import unquote
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
 from node.base.addresses import is_address
+from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
+from node.base.file_limits import OversizedError
 from node.base.format_tags import explain_newer_tag
 from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACTERS_MAX, is_unit
 from node.base.names import OrgId, is_org_id
@@ -399,7 +401,7 @@ def read_settings(root: Path) -> Settings:
     try:
         _check_owner(root)
         _check_format(Folder(root))
-        return Settings.model_validate(tomllib.loads(path.read_text("utf-8").removeprefix("\N{BYTE ORDER MARK}")))
+        return Settings.model_validate(parse_toml(read_config_text(path)))
     except FileNotFoundError as error:
         if Folder(root).card.exists():
             raise SettingsError(
@@ -410,6 +412,8 @@ def read_settings(root: Path) -> Settings:
             f"{root} has no {path.name}, so it is not a member's folder. To create one: "
             f"lepton --dir {root} init --org NAME"
         ) from error
+    except OversizedError as error:
+        raise SettingsError(f"{path} {error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise SettingsError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:

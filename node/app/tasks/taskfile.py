@@ -25,7 +25,9 @@ from node.app.tasks.model_programs import model_source, wrapper
 from node.authoring.files.checks.compute import task_problems
 from node.authoring.files.job_forms import form_of
 from node.authoring.files.jobfile import read_job_file
+from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
+from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import Digest, data_owner
@@ -101,9 +103,11 @@ class TaskFile(BaseModel):
 def read_task_file(path: Path) -> TaskFile:
     """Raises `TaskFileError`."""
     try:
-        return TaskFile.model_validate(tomllib.loads(path.read_text("utf-8-sig")))
+        return TaskFile.model_validate(parse_toml(read_config_text(path, TASK_BYTES_MAX)))
     except OSError as error:
         raise TaskFileError(f"cannot read {path}: {error.strerror}") from error
+    except OversizedError as error:
+        raise TaskFileError(f"{path} {error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise TaskFileError(f"{path} is not valid TOML in UTF-8: {error}") from error
     except ValidationError as error:

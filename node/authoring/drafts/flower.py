@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import tempfile
-import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +13,9 @@ from typing import Final
 from node.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
 from node.authoring.drafts.program import DraftFiles, comment, to_toml
+from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
+from node.base.file_limits import OversizedError
 from node.learning.flower.app import APP_FOLDER, DEPLOYMENT, REQUIREMENT, SETTINGS_FILE, Config, FlowerError
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -117,13 +118,15 @@ def read_project(app: Path) -> tuple[Config, Config]:
     """The `[project]` table of the app's pyproject.toml, and its components and run config. Raises `FlowerError`."""
     file = app / "pyproject.toml"
     try:
-        content = tomllib.loads(file.read_text("utf-8-sig"))
+        content = parse_toml(read_config_text(file))
         flower = content["tool"]["flwr"]["app"]
         components = {f"{side}_app": flower["components"][f"{side}app"] for side in ("server", "client")}
         run_config = dict(flatten(flower.get("config", {})))
     except OSError as error:
         raise FlowerError(f"cannot read {file}: {error.strerror}; name the folder of a Flower app") from error
-    except (ValueError, RecursionError) as error:
+    except OversizedError as error:
+        raise FlowerError(f"{file} {error}") from error
+    except ValueError as error:
         raise FlowerError(f"{file} is invalid: {error}") from error
     except (KeyError, TypeError, AttributeError) as error:
         raise FlowerError(f"{file} must name `serverapp` and `clientapp` in [tool.flwr.app.components]") from error

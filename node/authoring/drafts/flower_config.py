@@ -1,11 +1,12 @@
 """Reads `--run-config` and `--node-config` in Flower's syntax."""
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from node.base.config_files import parse_toml, read_config_text
+from node.base.file_limits import OversizedError
 from node.learning.flower.app import PARTITION_KEYS, Config, FlowerError
 
 _PAIR: Final = re.compile(r"""(\S+?)=('[^']*'|"[^"]*"|\S+)""")
@@ -49,10 +50,12 @@ def _parse(option: str, values: Sequence[str]) -> Config:
     config: Config = {}
     for value in values:
         try:
-            config.update(flatten(tomllib.loads(_as_toml(value))))
+            config.update(flatten(parse_toml(_as_toml(value))))
         except OSError as error:
             raise FlowerError(f"{option}: cannot read {value}: {error.strerror}") from error
-        except (ValueError, RecursionError) as error:
+        except OversizedError as error:
+            raise FlowerError(f"{option} {error}") from error
+        except ValueError as error:
             raise FlowerError(
                 f"invalid {option} {value!r}: {error}. Give a .toml file, or pairs with quoted strings, such as "
                 f"""{option} 'epochs=2 name="cnn"'"""
@@ -62,7 +65,7 @@ def _parse(option: str, values: Sequence[str]) -> Config:
 
 def _as_toml(value: str) -> str:
     if value.lower().endswith(".toml"):
-        return Path(value).expanduser().read_text("utf-8-sig")
+        return read_config_text(Path(value).expanduser())
     if rest := _PAIR.sub("", value).split():
         raise ValueError(f"{rest[0]!r} is not of the form key=value")
     return "\n".join(f"{key} = {item}" for key, item in _PAIR.findall(value))

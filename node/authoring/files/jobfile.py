@@ -1,7 +1,6 @@
 """`JobFile` declares the fields of a job file, and turns them into a proposal for the ledger."""
 
 import json
-import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
@@ -26,7 +25,9 @@ from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import form_of
 from node.authoring.files.program_table import ProgramTable
 from node.base.codec import encode
+from node.base.config_files import parse_json, parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
+from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
 from node.base.types import OrgId, is_org_id
 from node.learning.spec.families import Family, Feature, family_of
@@ -65,7 +66,6 @@ from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import direction_problem
 from node.programs.bundle import BundleError
 
-FILE_BYTES_MAX: Final = 1 << 20
 DEADLINE_MS: Final = 5_000
 """The default for `deadline_ms`."""
 _REQUIRED: Final = ("name", "purpose", "rounds", "recipe")
@@ -448,17 +448,13 @@ def read_job_file(file: Path) -> dict[str, Any]:
     form = "TOML" if file.suffix.lower() == ".toml" else "JSON"
     try:
         require_no_output_link(file)
-        if file.stat().st_size > FILE_BYTES_MAX:
-            raise JobFileError(f"{file} is too large for a job file (limit: {FILE_BYTES_MAX} bytes)")
-        content = file.read_bytes()
-        job = (
-            read_toml(content.decode("utf-8-sig"))
-            if form == "TOML"
-            else json.loads(content, object_pairs_hook=tables.reject_repeats)
-        )
+        content = read_config(file)
+        job = read_toml(content.decode("utf-8-sig")) if form == "TOML" else parse_json(content, tables.reject_repeats)
     except OSError as error:
         raise JobFileError(f"cannot read {file}: {error.strerror}") from error
-    except (ValueError, RecursionError) as error:
+    except OversizedError as error:
+        raise JobFileError(f"{file} {error}") from error
+    except ValueError as error:
         raise JobFileError(f"{file} is not valid {form}: {error}") from error
     with _blaming(file):
         job = _normalized(job)
@@ -483,12 +479,12 @@ def read_job_file(file: Path) -> dict[str, Any]:
 
 
 def read_toml(text: str) -> dict[str, Any]:
-    """Parse a job in TOML. Raises `ValueError`, also for values that JSON cannot represent."""
+    """Parse a job in TOML. Raises `OversizedError` and `ValueError`, also for values that JSON cannot represent."""
 
     def refuse(value: Any) -> None:
         raise ValueError(f"put {value} in quotes: job files don't support dates or times")
 
-    job: dict[str, Any] = json.loads(json.dumps(tomllib.loads(text), default=refuse))
+    job: dict[str, Any] = json.loads(json.dumps(parse_toml(text), default=refuse))
     recipe = job.get("recipe")
     if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
         recipe["training"].setdefault("batch_rows", None)

@@ -1,7 +1,6 @@
 """Reads schema files (TOML), and drafts them from the columns of a table."""
 
 import json
-import tomllib
 from collections.abc import Sequence
 from decimal import Decimal
 from pathlib import Path
@@ -10,14 +9,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.authoring.files.checks.data import schema_problems
+from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
+from node.base.file_limits import OversizedError
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.schemas import TEXT_CHARACTERS_MAX, TYPES, Register, SchemaColumn
 
 if TYPE_CHECKING:
     from node.tables import DraftColumn
 
-FILE_BYTES_MAX = 1 << 20
 EXPONENT_MAX = 100
 """Numbers with a larger exponent are not written out, because 1e99999999999 would take all memory."""
 RARE_ROWS = 5
@@ -84,20 +84,17 @@ class SchemaFile(StrictModel):
 def read_schema_file(path: Path) -> Register:
     """Read a schema file, and validate it with the ledger's rules. Raises `SchemaFileError`."""
     try:
-        with path.open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise SchemaFileError(f"cannot read {path}: {error.strerror}") from error
-    if len(content) > FILE_BYTES_MAX:
-        raise SchemaFileError(f"{path} is too large for a schema file (limit: {FILE_BYTES_MAX} bytes)")
-    try:
+        content = read_config(path)
         # As a Decimal, 0.1 keeps its exact value.
-        parsed = SchemaFile.model_validate(tomllib.loads(content.decode("utf-8-sig"), parse_float=Decimal))
+        parsed = SchemaFile.model_validate(parse_toml(content.decode("utf-8-sig"), parse_float=Decimal))
         schema = Register(parsed.name, parsed.about, tuple(_column(column) for column in parsed.column))
     except ValidationError as error:
         raise SchemaFileError(f"{path} is invalid: {describe_errors(error)}") from error
-    except (ValueError, RecursionError) as error:
-        # Python also raises these for numbers that are too long and lists that are nested too deeply.
+    except OSError as error:
+        raise SchemaFileError(f"cannot read {path}: {error.strerror}") from error
+    except OversizedError as error:
+        raise SchemaFileError(f"{path} {error}") from error
+    except ValueError as error:
         raise SchemaFileError(f"{path} is not valid TOML: {error}") from error
     if problem := next(schema_problems(schema), None):
         raise SchemaFileError(f"{path}: {problem}")

@@ -3,7 +3,6 @@
 import datetime
 import re
 import textwrap
-import tomllib
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, get_args
@@ -24,8 +23,10 @@ from node.analytics.spec.plan import (
     encode_plan,
     parse_plan,
 )
-from node.authoring.files.schemafile import FILE_BYTES_MAX, quoted
+from node.authoring.files.schemafile import quoted
+from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
+from node.base.file_limits import OversizedError
 from node.base.types import Digest, OrgId, is_org_id
 from node.common.timestamps import DAY_MS
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -154,18 +155,15 @@ def from_terms(terms: StudyTerms) -> StudyFile:
 def read_study_file(path: Path) -> StudyFile:
     """Raises `StudyFileError`, which names the key."""
     try:
-        with path.open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise StudyFileError(f"cannot read {path}: {error.strerror}") from error
-    if len(content) > FILE_BYTES_MAX:
-        raise StudyFileError(f"{path} is too large for a study file (limit: {FILE_BYTES_MAX} bytes)")
-    try:
-        fields = tomllib.loads(content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"))
+        content = read_config(path)
+        fields = parse_toml(content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"))
     except UnicodeDecodeError as error:
         raise StudyFileError(f"{path} is not UTF-8 text: save it as UTF-8") from error
-    except (ValueError, RecursionError) as error:
-        # Python also raises these for numbers that are too long and lists that are nested too deeply.
+    except OSError as error:
+        raise StudyFileError(f"cannot read {path}: {error.strerror}") from error
+    except OversizedError as error:
+        raise StudyFileError(f"{path} {error}") from error
+    except ValueError as error:
         raise StudyFileError(f"{path} is not valid TOML: {error}. `lepton study new` drafts a study file") from error
     try:
         _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *Plan.model_fields])

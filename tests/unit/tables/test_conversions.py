@@ -105,8 +105,8 @@ def test_a_schemas_types_are_given_to_the_new_names() -> None:
     ("text", "words"),
     [
         ("[", "not valid TOML"),
-        pytest.param("a = " + "[" * 50_000, "not valid TOML", id="deep"),
-        pytest.param("a = " + "9" * 5_000, "not valid TOML", id="long"),
+        pytest.param("a = " + "[" * 50_000, "limit of 32 levels of nesting", id="deep"),
+        pytest.param("a = " + "9" * 5_000, "limit of 1,000 digits", id="long"),
         ('drops = ["a"]', "invalid conversions file: drops"),
         ("[column.a]\nunit = { factor = nan }", "invalid conversions file: column.a.unit.factor"),
         ('[column.a]\nunit = { factor = "2" }', "invalid conversions file: column.a.unit.factor"),

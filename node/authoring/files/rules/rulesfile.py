@@ -2,7 +2,6 @@
 
 import datetime
 import re
-import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,8 +12,10 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationEr
 from node.authoring.files.checks.rules import rules_problems
 from node.authoring.files.rules.errors import RulesFileError
 from node.authoring.files.rules.locations import FilePosition, locate_in_condition
+from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
+from node.base.file_limits import CONTRACT_BYTES_MAX, OversizedError
 from node.ledger.contracts.rules import (
     BrokenRules,
     Compiled,
@@ -27,7 +28,6 @@ from node.ledger.contracts.rules import (
 )
 from node.ledger.contracts.rules.compiled import condition_language
 
-FILE_BYTES_MAX = 256 << 10
 _TOML_POSITION = re.compile(r"\(at line (\d+), column (\d+)\)")
 
 
@@ -188,17 +188,16 @@ class RulesFile:
 
 def read_rules(path: Path) -> RulesFile:
     """Read a contract file. Raises `RulesFileError`, `OSError`."""
-    if path.stat().st_size > FILE_BYTES_MAX:
-        raise RulesFileError(f"{path} has more than {FILE_BYTES_MAX >> 10} KiB, which is too large for a contract")
     try:
-        source = path.read_text("utf-8-sig")
-        parsed = ContractFile.model_validate(tomllib.loads(source))
+        source = read_config_text(path, CONTRACT_BYTES_MAX)
+        parsed = ContractFile.model_validate(parse_toml(source))
     except UnicodeDecodeError as error:
         raise RulesFileError(f"{path} is not UTF-8 text") from error
     except ValidationError as error:
         raise RulesFileError("\n".join(f"{path}: {line}" for line in validation_errors(error))) from error
-    except (ValueError, RecursionError) as error:
-        # Python also raises these for numbers that are too long and lists that are nested too deeply.
+    except OversizedError as error:
+        raise RulesFileError(f"{path} {error}") from error
+    except ValueError as error:
         raise RulesFileError(f"{_with_position(path, str(error))}: this is not valid TOML") from error
     return RulesFile(path, source, _rule_set(parsed), tuple(parsed.case))
 

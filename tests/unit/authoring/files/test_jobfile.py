@@ -16,7 +16,7 @@ def test_a_job_file_of_terabytes_is_refused_unread(tmp_path):
     with file.open("wb") as sparse:
         sparse.truncate(1 << 43)
 
-    with pytest.raises(JobFileError, match="too large for a job"):
+    with pytest.raises(JobFileError, match="exceeds the limit of 1 MiB"):
         terms_from_file(file, rounds=None, participants=[], minimum=None, count=3, deadline_ms=5_000)
 
 

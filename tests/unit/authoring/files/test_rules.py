@@ -131,8 +131,8 @@ def test_every_broken_condition_is_told(tmp_path: Path) -> None:
         ("[otherwise]", "[another]", "otherwise: required, but missing"),
         ("line = 1", 'line = "1"', "case.1.line"),
         ("line = 1", 'agreement = { id = "x" }', "case.1.agreement.id"),
-        pytest.param("line = 1", "line = " + "[" * 50_000, "not valid TOML", id="deep"),
-        pytest.param("line = 1", "line = " + "9" * 5_000, "not valid TOML", id="long"),
+        pytest.param("line = 1", "line = " + "[" * 50_000, "limit of 32 levels of nesting", id="deep"),
+        pytest.param("line = 1", "line = " + "9" * 5_000, "limit of 1,000 digits", id="long"),
     ],
 )
 def test_what_is_no_contract_file(old: str, new: str, says: str, tmp_path: Path) -> None:

@@ -67,9 +67,9 @@ RANGE = 'name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = '
         ('name = "a"\n[[column]]\nname = "a"\ntype = "number"\nleast = nan', "column.1.least"),
         ('name = "A"\n[[column]]\nname = "a"\ntype = "text"', "'A' is not a valid schema name"),
         ('name = "a"' + '\n[[column]]\nname = "age"\ntype = "text"' * 2, "the column 'age' appears 2 times"),
-        pytest.param("a = " + "[" * 50_000, "not valid TOML", id="deep"),
-        pytest.param("a = " + "9" * 5_000, "not valid TOML", id="long"),
-        pytest.param(RANGE + "0x" + "f" * 5_000, "not valid TOML", id="long in another base"),
+        pytest.param("a = " + "[" * 50_000, "limit of 32 levels of nesting", id="deep"),
+        pytest.param("a = " + "9" * 5_000, "limit of 1,000 digits", id="long"),
+        pytest.param(RANGE + "0x" + "f" * 5_000, "limit of 1,000 digits", id="long in another base"),
         # Written out, each would take all memory.
         (RANGE + "1e99999999999", "decimal digits"),
         (RANGE + "-1e-99999999999", "decimal digits"),

@@ -1,0 +1,99 @@
+"""The limits on the files that users give to Lepton. docs/file-limits.md lists them."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from node.base.errors import ExplainedError
+
+
+class OversizedError(ExplainedError):
+    """A file exceeds a limit. The message continues a sentence that starts with the file's name."""
+
+    def __init__(self, limit: int, unit: str, advice: str) -> None:
+        super().__init__(limit, unit, advice)
+        amount = f"{limit:,} {unit}"
+        if unit.startswith("bytes") and limit >= 1 << 20:
+            amount = f"{limit >> 20:,} MiB{unit.removeprefix('bytes')}"
+        self._message = f"exceeds the limit of {amount}: {advice}"
+
+    def __str__(self) -> str:
+        return self._message
+
+
+@dataclass(frozen=True, slots=True)
+class Expansion:
+    """A limit that grows with the file, so that it stops only files that are small for what they contain."""
+
+    floor: int
+    per_byte: int
+    unit: str
+
+    def limit(self, file_bytes: int) -> int:
+        return max(self.floor, self.per_byte * file_bytes)
+
+    def require(self, amount: int, file_bytes: int, advice: str = "export the table as CSV, or split it") -> None:
+        """Raises `OversizedError`."""
+        if amount > self.limit(file_bytes):
+            raise OversizedError(self.limit(file_bytes), f"{self.unit} for a file of its size", advice)
+
+
+# Tables in any format
+COLUMNS_MAX: Final = 4_096
+"""How many columns are read at once."""
+FILE_COLUMNS_MAX: Final = 65_536
+"""How many columns a file may have, of which a job or study reads some."""
+ROWS_MAX: Final = 2_000_000_000
+ROW_BYTES_MAX: Final = 64 << 20
+"""Also the limit for one cell."""
+EMPTY_ROWS_MAX: Final = 4_000_000
+TEXT: Final = Expansion(2 << 30, 1_000, "bytes of text")
+"""Counts a text that is stored once for each cell that refers to it."""
+
+# CSV and JSON Lines
+HEADER_BYTES_MAX: Final = 4 << 20
+JSON_LINE_BYTES_MAX: Final = 4 << 20
+CELLS: Final = Expansion(50_000_000, 200, "cells")
+"""Rows times columns in JSON Lines, Excel, SPSS, Stata and SAS files."""
+
+# Excel
+SHEET_ROWS_MAX: Final = 1_048_576
+SHEET_COLUMNS_MAX: Final = 16_384
+SHEET_CELL_BYTES_MAX: Final = 1 << 20
+"""Excel's own limit is 32,767 characters, which other programs don't enforce."""
+MERGED_RANGES_MAX: Final = 100_000
+UNPACKED: Final = Expansion(256 << 20, 100, "bytes of decompressed data")
+"""Also for the pages of a Parquet file that are in memory together, and for .zsav files."""
+SHARED_TEXT: Final = Expansion(128 << 20, 20, "bytes of shared strings")
+XML_TAGS: Final = Expansion(10_000_000, 10, "XML tags")
+
+# Parquet
+PARQUET_VALUES: Final = Expansion(500_000_000, 2_000, "values")
+PARQUET_FOOTER_BYTES_MAX: Final = 128 << 20
+
+# TOML and JSON
+CONFIG_BYTES_MAX: Final = 1 << 20
+CONTRACT_BYTES_MAX: Final = 256 << 10
+TASK_BYTES_MAX: Final = 4 << 20
+"""A task file may list its items."""
+NESTING_MAX: Final = 32
+"""Also for JSON Lines and the XML of a workbook."""
+DIGITS_MAX: Final = 1_000
+
+
+def require_shape(*, columns: int = 0, rows: int = 0) -> None:
+    """Raise `OversizedError` if no table can be that large."""
+    if columns > FILE_COLUMNS_MAX:
+        raise OversizedError(FILE_COLUMNS_MAX, "columns in a file", "export only the columns that you need")
+    if rows > ROWS_MAX:
+        raise OversizedError(ROWS_MAX, "rows", "split the table")
+
+
+def require_row_size(size_bytes: int) -> None:
+    """Raises `OversizedError`."""
+    if size_bytes > ROW_BYTES_MAX:
+        raise OversizedError(ROW_BYTES_MAX, "bytes in a row", "export the table without its longest cells")
+
+
+def nested_too_deeply() -> OversizedError:
+    """The error for more than `NESTING_MAX` levels."""
+    return OversizedError(NESTING_MAX, "levels of nesting", "check that it is the right file, or flatten it")
