@@ -7,7 +7,7 @@ from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.terms import describe_terms
 from node.cli.basics import print_table
-from node.cli.boosting import activity
+from node.cli.boosting import activity, constraint_rows
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
 from node.common.units import counted
@@ -45,6 +45,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("paused", paused(job)),
         *(("false sum", message) for message in false_sums(job)),
         *((topic.lower(), text) for topic, text in describe_terms(job)),
+        *constraint_rows(JobSpec.from_json(job["recipe"])),
         _result(job),
         ("model SHA-256", job["model"]),
         ("model file", job["model_path"]),

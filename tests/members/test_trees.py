@@ -1,14 +1,17 @@
 """Whole members approve and run tree jobs with real workers, or refuse them."""
 
 import json
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from node.api import DaemonRefused
 from node.base.codec import encode
-from node.learning.spec.modelfile import open_model
+from node.cli.jobterms import print_job
+from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import Aggregation, JobTerms, exact_options
+from tests.tools.merchants import write_merchants
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows
 from tests.tools.tree_jobs import trained_locally, tree_job, tree_members, tree_recipe
@@ -57,6 +60,27 @@ async def test_data_with_a_privacy_budget_cannot_train_trees(tmp_path):
             await client.jobs.approve(id_, data_set="rows")
         with pytest.raises(DaemonRefused, match="a copy of m1/rows, which has a privacy budget"):
             await client.jobs.approve(id_, file)
+
+
+async def test_members_share_the_categories_and_keep_the_constraints(tmp_path, capsys):
+    columns = [{"kind": "categorical", "name": "merchant", "categories": [], "open": True}, RECIPE["columns"][0]]
+    recipe = tree_recipe(version=2, monotone_constraints={"x": -1}) | {"label": "fraud", "columns": columns}
+    async with tree_members(tmp_path) as network:
+        for org, file in network.files.items():
+            header, *lines = write_merchants(tmp_path, org, [20] * 100).read_text().splitlines()
+            rows = (f"{line},{2 + at % 7 - int(line[-1])},1\n{org}-unused,1,0,0\n" for at, line in enumerate(lines))
+            file.write_text(f"{header},x,w\n{''.join(rows)}")
+
+        job = await network.run(tree_job(rounds=3, recipe=recipe | {"weight": "w"}))
+
+        model = Path(job["model_path"]).read_bytes()  # noqa: ASYNC240
+        assert open_model(model)[1] == trained_locally(model, list(network.files.values()))
+    assert Counter(name[:2] for name in open_forest(model)[1].features[0].categories) == dict.fromkeys(job["rows"], 85)
+    assert b"unused" not in model
+    print_job(job)
+    shown = " ".join(capsys.readouterr().out.replace("│", " ").split())
+    assert "the probability that fraud is 1 never rises with higher x" in shown
+    assert "up to 255 per column" in shown
 
 
 @pytest.mark.long

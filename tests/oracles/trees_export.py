@@ -22,7 +22,7 @@ from node.learning.trees.matrix import matrix_of
 from node.learning.trees.prediction import margins, predictions
 from tests.tools import ROOT
 from tests.tools.forests import LABELS
-from tests.tools.growth import TASKS, mixed_problem
+from tests.tools.growth import TASKS, WAVY_CONSTRAINTS, mixed_problem, steps_of, wavy_problem
 from tests.tools.tree_exports import COLUMNS, SHAPES, forest_file, raw_rows, stump, write_rows
 from tests.tools.variants import sample
 
@@ -218,3 +218,22 @@ def test_reordered_columns_are_an_error(tmp_path):
     for predict in (export.predict, export.estimator.predict_proba):
         with pytest.raises(ValueError, match="feature_names mismatch"):
             predict(export.frame.iloc[:, ::-1])
+
+
+@pytest.mark.parametrize("task", ["binary", "regression"])
+def test_an_export_is_monotone_and_names_its_constraints(task):
+    problem = wavy_problem(task, categorical=False, monotone_constraints=WAVY_CONSTRAINTS, n_estimators=30, max_depth=6)
+    forest = problem.train()
+    file = write_model(write_preprocessing(problem.preprocessing), encode_forest(forest))
+    booster, matrix = xgboost.Booster(model_file=bytearray(write_xgboost(file))), problem.matrix(forest)
+    data = xgboost.DMatrix(matrix, problem.rows.labels, feature_names=booster.feature_names)
+
+    continued = xgboost.train({"monotone_constraints": booster.attr("monotone_constraints")}, data, xgb_model=booster)
+
+    assert booster.attr("monotone_constraints") == "(1,-1,0)"
+    assert booster.inplace_predict(matrix) == pytest.approx(
+        predictions(forest, problem.margins(forest))[:, 0], abs=1e-5
+    )
+    for model in (booster, continued):
+        for at, direction in enumerate(WAVY_CONSTRAINTS.values()):
+            assert (direction * steps_of(model.inplace_predict, matrix, at)).min() == 0

@@ -1,14 +1,18 @@
 """Without pipelining, Lepton grows XGBoost's trees on the same bins."""
 
 import numpy as np
+import pandas as pd
 import pytest
 import xgboost
-from sklearn.metrics import average_precision_score, r2_score
+from sklearn.metrics import average_precision_score, r2_score, roc_auc_score
 
+from node.learning.data.table import read_rows
 from node.learning.trees.local import train_locally
 from node.learning.trees.objectives import child_weight_of, class_weights_of
+from node.learning.trees.outputs import forest_outputs
 from node.learning.trees.prediction import predictions
-from tests.tools.growth import TASKS, mixed_problem, problem_of
+from tests.tools.growth import TASKS, WAVY_CONSTRAINTS, mixed_problem, problem_of, wavy_problem
+from tests.tools.merchants import merchant_recipe, train_on, write_merchants
 from tests.tools.variants import sample
 
 SETTINGS = {"pipeline": False, "colsample_bytree": 1.0, "n_estimators": 15, "max_depth": 4, "max_bin": 64}
@@ -32,6 +36,8 @@ def xgboost_margins(problem, forest, bins):
         "max_cat_to_onehot": 1,
         "nthread": 1,
     }
+    if recipe.constraints:
+        parameters["monotone_constraints"] = tuple(recipe.constraints.get(one.column, 0) for one in forest.features)
     if len(forest.base) > 1:
         parameters["num_class"] = len(forest.base)
     elif recipe.is_classification:
@@ -90,6 +96,58 @@ def test_raw_weights_match_xgboost(task, scale, outliers):
     problem.rows.weights[:10] *= outliers
 
     assert_same_margins(problem, tolerance=2e-5 if outliers == 1 else 1e-3)
+
+
+@pytest.mark.parametrize("task", ["binary", "regression"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"categorical": True},
+        {"reg_lambda": 50.0},
+        {"gamma": 9.0},
+        {"learning_rate": 0.7, "max_depth": 6, "n_estimators": 5},
+        {"monotone_constraints": {"up": -1, "down": 1, "other": 1}},
+    ],
+    ids=str,
+)
+def test_monotone_constraints_match_xgboost(task, change):
+    settings = SETTINGS | {"categorical": False, "monotone_constraints": WAVY_CONSTRAINTS} | change
+
+    assert_same_margins(wavy_problem(task, count=4000, **settings))
+
+
+@pytest.mark.parametrize("task", ["binary", "regression"])
+def test_pipelined_constraints_fit_about_as_well_as_xgboosts(task):
+    settings = SETTINGS | {
+        "pipeline": True,
+        "n_estimators": 60,
+        "max_depth": 6,
+        "monotone_constraints": WAVY_CONSTRAINTS,
+    }
+    problem = wavy_problem(task, count=4000, **settings)
+    forest, bins = problem.with_bins()
+
+    ours, theirs = problem.margins(forest), xgboost_margins(problem, forest, bins)
+
+    score = roc_auc_score if task == "binary" else r2_score
+    assert score(problem.rows.labels, ours[:, 0]) > score(problem.rows.labels, theirs[:, 0]) - 0.01
+
+
+def test_every_member_scores_like_pooled_xgboost_on_its_own_merchants(tmp_path):
+    recipe = merchant_recipe([f"n-{number}" for number in range(120)], n_estimators=30, max_depth=6)
+    training, tests = ([write_merchants(tmp_path, member, [50] * 120, seed) for member in "ns"] for seed in (0, 1))
+    pooled = pd.concat(map(pd.read_csv, training))
+    dtype = pd.CategoricalDtype(sorted(set(pooled.merchant)))
+    model = xgboost.XGBClassifier(n_estimators=30, learning_rate=0.1, enable_categorical=True, n_jobs=1)
+    model.fit(pooled[["merchant"]].astype(dtype), pooled.fraud)
+
+    forest = train_on(recipe, training)
+
+    for path in tests:
+        frame, ours = pd.read_csv(path), forest_outputs(recipe, forest, read_rows(recipe, path, labelled=False))
+        theirs = model.predict_proba(frame[["merchant"]].astype(dtype))[:, 1]
+        assert roc_auc_score(frame.fraud, ours) == pytest.approx(roc_auc_score(frame.fraud, theirs), abs=0.02)
 
 
 def hard_problem(task, count, **settings):

@@ -23,6 +23,7 @@ LABELS = {
     "multi": {"kind": "categorical", "name": "y", "categories": ["a", "b", "c"]},
 }
 SMALL = {"n_estimators": 4, "max_depth": 3, "max_bin": 16}
+WAVY_CONSTRAINTS = {"up": 1, "down": -1}
 
 
 @dataclass(frozen=True)
@@ -108,6 +109,24 @@ def mixed_problem(task, *, count=600, weighted=False, holds_out=False, categoric
         held_out=np.arange(count) % 5 == 0 if holds_out else None,
         **SMALL | settings,
     )
+
+
+def wavy_problem(task, *, count=1500, categorical=True, **settings):
+    """A label that follows `WAVY_CONSTRAINTS` only roughly, with interactions and informative missing values."""
+    up, down, other, group, noise, first_gaps, second_gaps = uniform(7, count)
+    signal = 2 * up + np.sin(12 * up) * 2 * other - 2 * down + np.cos(9 * down) + (group < 0.4) * up + noise
+    signal += 1.5 * (first_gaps < 0.15) * np.sign(other - 0.5) + (second_gaps < 0.15)
+    columns = {"up": np.where(first_gaps < 0.15, np.nan, up), "down": np.where(second_gaps < 0.15, np.nan, down)}
+    columns |= {"other": other, **({"g": (group * 5).astype(np.int64)} if categorical else {})}
+    return problem_of(task, columns, signal if task == "regression" else signal > 1, **SMALL | settings)
+
+
+def steps_of(predict, matrix, column):
+    """How the predictions for some rows change as one column rises, from far below its values to far above."""
+    values = np.r_[-1e29, np.linspace(0, 1, 70), 1e29]
+    swept = np.repeat(matrix[:150], len(values), axis=0)
+    swept[:, column] = np.resize(values, len(swept))
+    return np.diff(predict(swept).reshape(-1, len(values)))
 
 
 def uniform(*shape):

@@ -20,7 +20,7 @@ from node.common.disclosures import (
     TREES_UNMASKED,
 )
 from node.learning.spec.job import JobSpec
-from node.learning.spec.open_categories import ADDED_PER_COLUMN_MAX
+from node.learning.spec.open_categories import limits_of
 from node.learning.spec.privacy import counted_noun
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.ledger.contracts.training import JobView
@@ -78,6 +78,7 @@ LEARN_SIZE: Final = "If your data set is registered, they also know its size in 
 LEARN_MODELS: Final = "Participants also get every round's model."
 LEARN_MODELS_AND_STATISTICS: Final = "Participants also get every round's model and coarse statistics of your columns."
 LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can be dominated by the heaviest ones."
+LEARN_WEIGHTLESS: Final = "Your row count omits the rows with weight 0, so it can reveal how many there are."
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
 EARLY_START: Final = (
@@ -143,8 +144,9 @@ def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
     if spec.split_column is not None:
         learned.append(LEARN_SPLIT)
     if spec.weight_column is not None:
-        learned.append(LEARN_TREE_WEIGHT)
-    values = {"count": count, "colluders": count - 1, "rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX}
+        learned += [LEARN_TREE_WEIGHT, LEARN_WEIGHTLESS]
+    added = limits_of(spec.trees).per_column
+    values = {"count": count, "colluders": count - 1, "rows": CATEGORY_ROWS_MIN, "categories": added}
     lines = {
         "secure": [secure],
         "robust": [ROBUST_OFF_MASKED if is_masked else ROBUST_OFF],
@@ -215,6 +217,7 @@ def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
         sentences.append(updates)
     columns = {} if job["privacy"] else {"split": spec.split_column, "weight": spec.weight_column}
     named = {use: name for use, name in columns.items() if name is not None}
-    sentences += [sentence for use, sentence in (("split", LEARN_SPLIT), ("weight", LEARN_WEIGHT)) if use in named]
-    values = {"rows": CATEGORY_ROWS_MIN, "categories": ADDED_PER_COLUMN_MAX, **named}
+    uses = (("split", LEARN_SPLIT), ("weight", LEARN_WEIGHT), ("weight", LEARN_WEIGHTLESS))
+    sentences += [sentence for use, sentence in uses if use in named]
+    values = {"rows": CATEGORY_ROWS_MIN, "categories": limits_of(None).per_column, **named}
     return Protection("learned", tuple(sentences), values)

@@ -42,7 +42,7 @@ class _TreeDrafter(Drafter):
         return tree_inputs(inputs)
 
     def settings(self, problem: Problem) -> Settings:
-        return tree_settings(problem.label)
+        return tree_settings(problem.label, problem.inputs)
 
 
 _DRAFTERS: Final[Mapping[Family, type[Drafter]]] = {TABULAR: _NetworkDrafter, TREES: _TreeDrafter}

@@ -21,7 +21,7 @@ RARE_NAMED_MAX: Final = 10
 """A comment names a column's unlisted categories if it has at most this many, and otherwise counts them."""
 
 
-def tree_settings(label: Input) -> Settings:
+def tree_settings(label: Input, inputs: Sequence[Input]) -> Settings:
     """The default settings, with those that are worth tuning written out."""
     defaults, weights = Trees(kind="trees"), ""
     if label.kind == "boolean":
@@ -29,6 +29,9 @@ def tree_settings(label: Input) -> Settings:
     elif label.kind == "categorical":
         weights = templates.CLASS_WEIGHTS.format(name=quoted((*label.categories, *label.rare)[-1]))
     sections = templates.TREES.format_map(defaults.model_dump()) + weights
+    # Without such a column, both versions grow the same trees, and the first needs no newer protocol.
+    if any(column.open or len(column.categories) > CATEGORIES_MAX for column in inputs):
+        sections += templates.SHARED_PLACES
     patience = templates.TREE_PATIENCE.format(rounds=PATIENCE)
     return Settings(defaults.n_estimators, patience, sections, templates.TREE_PROTECTIONS)
 

@@ -35,6 +35,10 @@ class JobForm:
         """The inverse of `ledger_rounds`."""
         return rounds
 
+    def why_too_new(self, recipe: Recipe, protocol: int) -> str:
+        """Why the model's settings need a later protocol version, if they do."""
+        return ""
+
 
 class _TreeForm(JobForm):
     settings = ("recipe.model", Trees)
@@ -56,6 +60,10 @@ class _TreeForm(JobForm):
     def file_rounds(self, recipe: Recipe, rounds: int) -> int:
         assert isinstance(recipe.model, Trees)
         return recipe.model.n_estimators
+
+    def why_too_new(self, recipe: Recipe, protocol: int) -> str:
+        assert isinstance(recipe.model, Trees)
+        return tree_job.why_too_new(recipe.model, protocol)
 
 
 _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}

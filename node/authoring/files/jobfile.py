@@ -353,6 +353,8 @@ class JobProposal:
 
         recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
         require_size(declared_length(recipe), protocol)
+        if problem := form_of(recipe.family).why_too_new(recipe, protocol):
+            raise JobFileError(problem)
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"

@@ -8,10 +8,14 @@ from difflib import get_close_matches
 from typing import Any, Final
 
 from node.learning.spec.families import ESTIMATORS_MAX
+from node.learning.spec.open_categories import limits_of
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.recipe_checks import CLASSES_MIN
-from node.learning.spec.trees import WORDS_MAX, Trees
+from node.learning.spec.trees import SHARED_PLACES_VERSION, WORDS_MAX, Trees
 from node.ledger.contracts.training import ROUNDS_MAX
+
+NEWER_SETTINGS_SINCE: Final = 4
+"""The protocol version from which all members can read `monotone_constraints` and version 2."""
 
 _TOP_LEVEL_NAMES: Final = {"n_estimators": "rounds", "early_stopping_rounds": "patience"}
 _ALIASES: Final = {
@@ -40,7 +44,7 @@ _FIXED: Final = {
     ),
 }
 _UNSUPPORTED: Final = (
-    *("monotone_constraints", "interaction_constraints", "max_delta_step", "num_parallel_tree", "multi_strategy"),
+    *("interaction_constraints", "max_delta_step", "num_parallel_tree", "multi_strategy"),
     *("max_cat_to_onehot", "max_cat_threshold", "feature_weights", "importance_type", "process_type", "refresh_leaf"),
     *("rate_drop", "skip_drop", "one_drop", "sample_type", "normalize_type"),
     *("huber_slope", "quantile_alpha", "tweedie_variance_power", "validate_parameters", "callbacks"),
@@ -67,11 +71,37 @@ def recipe_with_rounds(recipe: Mapping[str, Any], rounds: int, patience: int | N
             raise ValueError(_explain_unknown(name))
     if not isinstance(recipe["model"].get("class_weights", {}), Mapping):
         raise ValueError("`class_weights` must give each class's weight, such as class_weights = { rare = 5 }")
+    constraints = recipe["model"].get("monotone_constraints", {})
+    if not isinstance(constraints, Mapping) or any(
+        str(value) not in ("1", "-1", "0") for value in constraints.values()
+    ):
+        raise ValueError(
+            "`monotone_constraints` must give 1 (increasing), -1 (decreasing) or 0 (none) by column name, such as "
+            "monotone_constraints = { debt = 1, income = -1 }"
+        )
     for name, value in (("rounds", rounds), ("patience", patience)):
         if (value or 0) > ESTIMATORS_MAX:
             raise ValueError(f"`{name}` must be at most {ESTIMATORS_MAX} for trees, not {value}")
     stopping = {"early_stopping_rounds": patience} if patience and recipe.get("held_out") else {}
     return {**recipe, "model": {**recipe["model"], "n_estimators": rounds, **stopping}}
+
+
+def why_too_new(trees: Trees, protocol: int) -> str:
+    """Name a setting that the members of a network with this protocol version may be unable to read, if any."""
+    if protocol >= NEWER_SETTINGS_SINCE:
+        return ""
+    upgrade = (
+        f"needs protocol version {NEWER_SETTINGS_SINCE}, but the network has {protocol}. To adopt it, run "
+        "`lepton network upgrade`"
+    )
+    if "monotone_constraints" in trees.model_fields_set:
+        return f"`monotone_constraints` {upgrade}"
+    if trees.version >= SHARED_PLACES_VERSION:
+        return (
+            f"`version = {trees.version}` in [recipe.model] {upgrade}. Or remove that line: each member then adds at "
+            f"most {limits_of(None).per_column} categories to a column"
+        )
+    return ""
 
 
 def _explain_unknown(name: str) -> str:

@@ -11,6 +11,7 @@ from node.documents.modelcard.forest_summary import ForestSummary, forest_sectio
 from node.documents.modelcard.markup import Html, digest, facts, join, listed, moment, note, quoted, section, tag
 from node.documents.modelcard.own_results import OwnResults, own_section
 from node.learning.spec.job import JobSpec
+from node.learning.spec.open_categories import limits_of
 from node.learning.spec.trees import Trees
 from node.ledger.audit.job_record import JobRecord
 
@@ -98,7 +99,8 @@ def _protections(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     learned = [disclosures.LEARN_ROWS, disclosures.LEARN_HISTOGRAMS, disclosures.LEARN_TREES]
     if is_open and recipe.get("start") is None:
         learned.append(disclosures.LEARN_CATEGORIES)
-    values = {"count": count, "colluders": count - 1, "rows": 5, "categories": 64}
+    added = limits_of(JobSpec.from_json(recipe).trees).per_column
+    values = {"count": count, "colluders": count - 1, "rows": 5, "categories": added}
     parts = [join(sentence.format_map(values)) for sentence in learned]
     for use, sentence in (("split", disclosures.LEARN_SPLIT), ("weight", disclosures.LEARN_TREE_WEIGHT)):
         if isinstance(name := named[use], str):

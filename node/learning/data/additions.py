@@ -6,9 +6,9 @@ from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Categorical
 from node.learning.spec.open_categories import (
-    ADDED_PER_COLUMN_MAX,
-    ADDED_PER_MEMBER_MAX,
     can_add,
+    in_tiers,
+    limits_of,
     open_columns,
     union,
 )
@@ -21,18 +21,19 @@ _QUOTED_MAX = 3
 
 
 def additions_of(recipe: Recipe, rows: Rows) -> dict[str, tuple[str, ...]]:
-    """Return the most common undeclared categories that have enough rows, sorted by name to hide their frequencies."""
-    ranked = {}
+    """Return the most common undeclared categories that have enough rows, in tiers."""
+    ranked, limits = {}, limits_of(recipe.model)
     for column in open_columns(recipe):
         counts = rows.undeclared[column.name].counts(rows.codes[column.name])
         common = [(-count, name) for name, count in counts.items() if count >= CATEGORY_ROWS_MIN]
-        ranked[column.name] = [name for _, name in sorted(common) if can_add(column, name)][:ADDED_PER_COLUMN_MAX]
-    return union([ranked], ADDED_PER_MEMBER_MAX)
+        ranked[column.name] = [name for _, name in sorted(common) if can_add(column, name)][: limits.per_column]
+    chosen = union([ranked], limits.per_member)
+    return {column: in_tiers(sorted(names, key=ranked[column].index)) for column, names in chosen.items()}
 
 
 def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
     """Tell the data's owner which names it shares, and how many rows have a category that it doesn't share."""
-    notes, additions = [], additions_of(recipe, rows)
+    notes, additions, limits = [], additions_of(recipe, rows), limits_of(recipe.model)
     for column in recipe.columns:
         if not isinstance(column, Categorical) or not column.open:
             continue
@@ -56,7 +57,7 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
         elif left_out and recipe.start is None:
             parts.append(
                 f"{rows_have(left_out)} a category that you don't add (it needs {CATEGORY_ROWS_MIN} rows and a short, "
-                f"printable name; at most {ADDED_PER_COLUMN_MAX} per column and {ADDED_PER_MEMBER_MAX} in total), "
+                f"printable name; at most {limits.per_column} per column and {limits.per_member} in total), "
                 "which is ignored unless another participant adds it"
             )
         elif left_out:
@@ -94,7 +95,8 @@ def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
 def max_growth(recipe: Recipe) -> int:
     """Return the most parameters that one member's additions can add to the model."""
     first_layer = recipe.model.hidden[0] if isinstance(recipe.model, Perceptron) else max(1, len(recipe.classes))
-    return first_layer * min(ADDED_PER_COLUMN_MAX * len(open_columns(recipe)), ADDED_PER_MEMBER_MAX)
+    limits = limits_of(recipe.model)
+    return first_layer * min(limits.per_column * len(open_columns(recipe)), limits.per_member)
 
 
 def rows_have(count: int | np.integer) -> str:

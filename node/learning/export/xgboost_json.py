@@ -18,6 +18,8 @@ FORMAT_VERSION: Final = (3, 1, 0)
 """The first version that stores the names of categories. Version 2.1 reads the rest."""
 ATTRIBUTE: Final = "lepton"
 """The attribute that describes the label and how to compute each feature."""
+CONSTRAINTS_ATTRIBUTE: Final = "monotone_constraints"
+"""The attribute with the value of XGBoost's parameter, because the format has no place for training parameters."""
 _NO_PARENT: Final = 2**31 - 1
 _LOG_ODDS_MAX: Final = 12.0
 """XGBoost limits a base probability to between 1e-6 and 1 - 1e-6."""
@@ -53,8 +55,11 @@ def write_xgboost(file: bytes) -> bytes:
         if outputs > 1
         else {"reg_loss_param": {"scale_pos_weight": "1"}}
     )
+    constraints = preprocessing.recipe.constraints
+    directions = ",".join(str(constraints.get(feature.column.name, 0)) for feature in features)
     learner = {
         "attributes": {
+            **({CONSTRAINTS_ATTRIBUTE: f"({directions})"} if constraints else {}),
             ATTRIBUTE: _json(_description(preprocessing.recipe, features)),
             "scikit_learn": _json({"_estimator_type": "regressor" if is_regression else "classifier"}),
         },

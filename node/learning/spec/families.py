@@ -113,7 +113,7 @@ class Family:
     excludes_rare_classes: bool = True
     """Whether a member leaves out a class with so few rows that an update could reveal them."""
     weight_range: tuple[float, float] | None = None
-    """The sample weights that it accepts; None for all positive ones."""
+    """The sample weights that it accepts besides 0; None for all positive ones."""
     tuning_limits: tuple[int, float] | None = None
     """The most rounds and the highest learning rate of fine-tuning, if they are lower than usual."""
     inapplicable: Mapping[str, str] = field(default_factory=dict)

@@ -50,7 +50,7 @@ class StrictModel(BaseModel):
         fields: dict[str, Any] = write(self)
         for name in self.added:
             if getattr(self, name) == type(self).model_fields[name].default:
-                del fields[name]
+                fields.pop(name, None)
         return {name: value for name, value in fields.items() if name not in self.inapplicable}
 
     @property

@@ -173,7 +173,7 @@ def decode_trees(data: bytes | memoryview, features: Sequence[Feature] | None = 
 
 
 def forest_of(preprocessing: Preprocessing, parameters: bytes) -> Forest:
-    """Decode a model's forest. Raises `LearnerError` unless its objective and features follow from the recipe."""
+    """Decode a forest. Raises `LearnerError` unless it has the recipe's objective, features and constraints."""
     forest, recipe = decode_forest(parameters), preprocessing.recipe
     _require((forest.objective, len(forest.base)) == _outputs_of(recipe), "its objective does not match the label")
     inputs = [
@@ -189,7 +189,24 @@ def forest_of(preprocessing: Preprocessing, parameters: bytes) -> Forest:
             known = {*column.categories, *preprocessing.categories[column.name]}
             is_valid = len(known.intersection(feature.categories)) == len(feature.categories)
             _require(is_valid, f"column {column.name} has unknown or repeated categories")
+    if constraints := recipe.constraints:
+        directions = [constraints.get(feature.column, 0) for feature in forest.features]
+        _require(all(_is_monotone(tree, directions) for tree in forest.trees), "it breaks its monotone constraints")
     return forest
+
+
+def _is_monotone(tree: Tree, directions: Sequence[int]) -> bool:
+    """Whether every split on a constrained feature has all leaves of one side below all leaves of the other."""
+    feature, left, lowest, highest = (array.tolist() for array in (tree.feature, tree.left, tree.value, tree.value))
+    for node in reversed(range(len(left))):
+        if left[node] == LEAF:
+            continue
+        direction, children = directions[feature[node]], (left[node], left[node] + 1)
+        low, high = children[::-1] if direction < 0 else children
+        if direction and highest[low] > lowest[high]:
+            return False
+        lowest[node], highest[node] = min(lowest[low], lowest[high]), max(highest[low], highest[high])
+    return True
 
 
 def _outputs_of(recipe: Recipe) -> tuple[Objective, int] | None:

@@ -7,17 +7,16 @@ differs between Python versions: otherwise one member could make the others disa
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from node.learning.spec.columns import Categorical
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.trees import SHARED_PLACES_VERSION, Trees
 from node.ml.ports import LearnerError
 
-ADDED_PER_COLUMN_MAX: Final = 64
-"""Limit on the categories that one member adds to one column."""
-ADDED_PER_MEMBER_MAX: Final = 512
-"""Limit on the categories that one member adds to all columns together."""
+TIER: Final = 64
+"""A member lists its categories in tiers of this size, from common to rare. Each is sorted, to hide the frequencies."""
 ADDED_PER_JOB_MAX: Final = 4096
 NAME_BYTES_MAX: Final = 128
 """Limit on a name in UTF-8. With `ADDED_PER_JOB_MAX`, it keeps the union within a model file's header."""
@@ -29,6 +28,19 @@ _PADDED_INTEGER: Final = re.compile(r"-?[0-9]+\.0+")
 
 Categories = Mapping[str, Sequence[str]]
 """Category names by column."""
+
+
+class Limits(NamedTuple):
+    """How many categories one member may add."""
+
+    per_column: int
+    per_member: int
+
+
+def limits_of(model: object) -> Limits:
+    """Return the limits for a recipe's model. The most names of the greatest length fit a member's statistics."""
+    fills_bins = isinstance(model, Trees) and model.version >= SHARED_PLACES_VERSION
+    return Limits(255, 2048) if fills_bins else Limits(64, 512)
 
 
 def open_columns(recipe: Recipe) -> list[Categorical]:
@@ -69,12 +81,17 @@ def check_additions(recipe: Recipe, added: Categories) -> None:
     if not added.keys() <= columns.keys():
         raise ValueError("adds categories to a column that is not open")
     counts = [len(names) for names in added.values()]
-    if max(counts, default=0) > ADDED_PER_COLUMN_MAX or sum(counts) > ADDED_PER_MEMBER_MAX:
-        raise ValueError(
-            f"adds more than {ADDED_PER_COLUMN_MAX} categories to a column, or {ADDED_PER_MEMBER_MAX} in total"
-        )
-    if not all(are_valid_additions(columns[name], names) for name, names in added.items()):
-        raise ValueError("adds categories that are invalid, repeated or unsorted")
+    per_column, per_member = limits_of(recipe.model)
+    if max(counts, default=0) > per_column or sum(counts) > per_member:
+        raise ValueError(f"adds more than {per_column} categories to a column, or {per_member} in total")
+    for name, names in added.items():
+        if tuple(names) != in_tiers(names) or not are_valid_additions(columns[name], sorted(names)):
+            raise ValueError("adds categories that are invalid, repeated or unsorted")
+
+
+def in_tiers(ranked: Sequence[str]) -> tuple[str, ...]:
+    """Sort each tier of a list of names."""
+    return tuple(name for start in range(0, len(ranked), TIER) for name in sorted(ranked[start : start + TIER]))
 
 
 def union(members: Sequence[Categories], limit: int = ADDED_PER_JOB_MAX) -> dict[str, tuple[str, ...]]:

@@ -324,7 +324,7 @@ class Recipe(StrictModel):
     Without it, they are derived from `seed`.
     """
     weight: Text | None = None
-    """The column of sample weights, which is not a feature. Weights must be positive.
+    """The column of sample weights, which is not a feature. Rows with weight 0 are excluded.
 
     Trees use them as they are. Other models cap them at ten times the mean.
     """
@@ -449,6 +449,12 @@ class Recipe(StrictModel):
     def discrete(self) -> tuple[Categorical | Boolean, ...]:
         """The input columns that have categories."""
         return tuple(column for column in self.columns if isinstance(column, Categorical | Boolean))
+
+    @property
+    def constraints(self) -> dict[str, int]:
+        """The direction, 1 or -1, of each column that has a monotone constraint."""
+        directions = self.model.monotone_constraints if isinstance(self.model, Trees) else {}
+        return {name: direction for name, direction in directions.items() if direction}
 
     @property
     def bins(self) -> int:

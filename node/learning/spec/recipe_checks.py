@@ -1,9 +1,10 @@
 """The rules that relate a recipe's fields to each other and to its model's family."""
 
+from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
 from node.base.limits import GROUP_IDS
-from node.learning.spec.columns import Categorical, Numeric, Survival
+from node.learning.spec.columns import Boolean, Categorical, Numeric, Survival
 from node.learning.spec.families import Feature
 from node.learning.spec.trees import Trees
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
@@ -26,6 +27,7 @@ def check_recipe(recipe: "Recipe") -> None:
     _check_family(recipe)
     _check_tree_weights(recipe)
     _check_columns(recipe)
+    _check_constraints(recipe)
     _check_open(recipe)
     _check_survival(recipe)
     _check_metric(recipe)
@@ -56,6 +58,29 @@ def _check_tree_weights(recipe: "Recipe") -> None:
     if not isinstance(recipe.label, str) and recipe.model.scale_pos_weight != 1:
         advice = "for classes, use class_weights" if recipe.classes else "to weight rows, set `weight` in [recipe]"
         raise ValueError(f"model: scale_pos_weight requires a 0/1 label; {advice}")
+
+
+def _check_constraints(recipe: "Recipe") -> None:
+    if not isinstance(recipe.model, Trees):
+        return
+    columns = {column.name: column for column in recipe.columns}
+    for name, direction in recipe.model.monotone_constraints.items():
+        if name not in columns:
+            closest = get_close_matches(name, columns, n=1)
+            advice = f"did you mean {closest[0]}?" if closest else "remove it, or add it to `columns`"
+            raise ValueError(f"model: monotone_constraints lists {name}, which is not an input column; {advice}")
+        if direction and not isinstance(columns[name], Numeric | Boolean):
+            cause = "categories have no order" if columns[name].kind == "categorical" else "a date's parts are cyclic"
+            raise ValueError(
+                f"model: monotone_constraints cannot apply to {name}, because {cause}; remove the constraint, or "
+                "convert the column to numbers"
+            )
+        if direction and len(recipe.classes) > CLASSES_MIN:
+            raise ValueError(
+                f"model: monotone_constraints needs a numeric label or two classes, but {recipe.label_name} has "
+                f"{len(recipe.classes)}, whose probabilities cannot all move in one direction; remove the constraints, "
+                "or predict one class against the rest"
+            )
 
 
 def _check_columns(recipe: "Recipe") -> None:

@@ -60,7 +60,7 @@ class Blob(StrictModel):
     categories: dict[str, tuple[str, ...]]
     """The categories that have enough rows, in recipe order."""
     additions: dict[str, tuple[str, ...]] = {}
-    """The undeclared categories that the member adds to open columns, sorted by name."""
+    """The undeclared categories that the member adds to open columns, in tiers that are sorted by name."""
 
     added = ("additions",)
 

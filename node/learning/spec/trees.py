@@ -10,14 +10,21 @@ from node.learning.spec.fields import Shapes, StrictModel, Text
 DEPTH_MAX: Final = 10
 WORDS_MAX: Final = 1 << 24
 """The most words in a sum. Every participant holds several copies of them."""
+SHARED_PLACES_VERSION: Final = 2
+"""The `Trees.version` from which members share a column's places for categories."""
 
 
 class Trees(StrictModel):
     """Gradient-boosted trees, grown from the sums of the members' histograms. Needs protocol version 3."""
 
+    added = ("monotone_constraints",)
     kind: Literal["trees"]
-    version: Literal[1] = 1
-    """The version of the algorithm. Members that don't support it cannot approve the job."""
+    version: Literal[1, 2] = 1
+    """The version of the algorithm. Members that don't support it cannot approve the job.
+
+    In version 2, which needs protocol version 4, a member may add 255 categories to an open column instead of 64. If a
+    column has more than 255 in total, members share the places.
+    """
     n_estimators: int = Field(default=400, ge=1, le=ESTIMATORS_MAX)
     """The most boosting rounds, each of which adds one tree, or one per class. Set from the job file's `rounds`."""
     early_stopping_rounds: int | None = Field(default=None, ge=1, le=ESTIMATORS_MAX)
@@ -45,6 +52,12 @@ class Trees(StrictModel):
     """The weight of positive rows relative to negative ones. Only for 0/1 labels."""
     class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
     """The weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1."""
+    monotone_constraints: dict[Text, Annotated[int, Field(ge=-1, le=1)]] = {}
+    """By column, 1 if the prediction must never fall as the value rises, and -1 if it must never rise.
+
+    For example, `{"debt": 1, "income": -1}`. With two named classes, the prediction is the probability of the second.
+    Only for numeric and boolean columns, and not for more than two classes. Needs protocol version 4.
+    """
     pipeline: bool = True
     """Whether each sum starts a tree and deepens all unfinished ones.
 

@@ -28,7 +28,17 @@ from node.learning.trees.objectives import (
     settings_of,
 )
 from node.learning.trees.preparation import advance_preparation
-from node.learning.trees.splits import SPLIT, Scoring, Splits, best_splits, leaf_values, levels_of, node_sums, tree_of
+from node.learning.trees.splits import (
+    SPLIT,
+    Scoring,
+    Splits,
+    best_splits,
+    leaf_values,
+    levels_of,
+    node_bounds,
+    node_sums,
+    tree_of,
+)
 from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State, decode_state, encode_state
 from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS, Integers, Total, require_possible
 from node.ml.ports import LearnerError
@@ -75,6 +85,8 @@ class Boosting:
         self._objective, self._outputs = objective_of(self._recipe), outputs_of(self._recipe)
         self._candidates = features_of(preprocessing)
         self._layout = Layout.of(self._recipe, self._candidates)
+        constraints = self._recipe.constraints
+        self._directions = tuple(constraints.get(feature.column, 0) for feature in self._candidates)
         self.length = self._layout.length
         """The most words in a sum."""
 
@@ -95,7 +107,8 @@ class Boosting:
         current = decode_state(state)
         reals, integers = 2, sum(map(edges.counts_in, current.buckets))
         if current.sums == WEIGHTS_SUM:
-            reals, integers = 1, integers + 1 + sum(len(feature.categories or ()) for feature in current.features)
+            categories = [len(feature.categories or ()) for feature in current.features]
+            reals, integers = 1, integers + 1 + sum(categories) + sum(filter(self._layout.is_contested, categories))
         elif current.sums == LABELS_SUM:
             reals += max(1, len(class_weights_of(self._recipe)))
         elif current.growing:
@@ -171,7 +184,7 @@ class Boosting:
         scale = min(1.0, state.training_loss[-1]) if self._objective == REGRESSION else 1.0
         exponents = state.exponents[0], state.exponents[1]
         gain_min = GAIN_MIN * scale * scale * min(1.0, state.mean_weight)
-        scoring = Scoring(self._settings, child_weight_of(self._recipe), gain_min, exponents)
+        scoring = Scoring(self._settings, child_weight_of(self._recipe), gain_min, exponents, self._directions)
         grown = self._add_levels(scoring, state, total)
         finished = [(splits, sums) for splits, sums in grown if levels_of(splits) == self._settings.max_depth]
         trees = [tree_of(scoring, splits, sums, state.features, state.edges) for splits, sums in finished]
@@ -179,7 +192,9 @@ class Boosting:
             state,
             growing=tuple(splits for splits, _ in grown[len(finished) :]),
             latest=tuple(splits for splits, _ in finished),
-            latest_values=tuple(leaf_values(scoring, sums) for _, sums in finished),
+            latest_values=tuple(
+                leaf_values(scoring, sums, node_bounds(scoring, splits, sums)[-1]) for splits, sums in finished
+            ),
             trees=b"".join([state.trees, *map(encode_tree, trees)]),
             set_members=state.set_members + _set_members(trees),
             settled_bytes=len(state.trees),
@@ -197,7 +212,8 @@ class Boosting:
             roots.append(sums.sum(axis=1))
             require_possible((roots[-1] == roots[index % self._outputs]).all(), "two trees have different totals")
             is_categorical = [state.features[at].categories is not None for at in features]
-            level, children = best_splits(scoring, histograms, sums, features, sizes, is_categorical)
+            bounds = node_bounds(scoring, splits, sums)[-1]
+            level, children = best_splits(scoring, histograms, sums, bounds, features, sizes, is_categorical)
             grown.append((np.concatenate([splits, level]), children))
         if not state.trees:
             _require_weight(scoring, max(float(scoring.cover(root)) for root in roots), state.mean_weight)

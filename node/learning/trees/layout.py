@@ -11,6 +11,7 @@ from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Date
 from node.learning.spec.forest import Feature
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.trees import SHARED_PLACES_VERSION
 from node.learning.trees import edges
 from node.learning.trees.objectives import class_weights_of, outputs_of, settings_of
 from node.learning.trees.words import INTEGER_WORDS, REAL_WORDS
@@ -64,6 +65,10 @@ class Layout:
         excess = set([index for index in order if self.is_wide[index]][self._wide_max :])
         return sorted([index for index in order if index not in excess][: self._sample_size(len(usable))])
 
+    def is_contested(self, categories: int) -> bool:
+        """Whether members vote on which of a column's candidate categories get a bin."""
+        return categories > CATEGORIES_MAX and settings_of(self.recipe).version >= SHARED_PLACES_VERSION
+
     def _sample_size(self, features: int) -> int:
         # With one feature per tree, the model could learn no interaction.
         return min(features, max(2, math.ceil(settings_of(self.recipe).colsample_bytree * features - 1e-9)))
@@ -78,4 +83,5 @@ class Layout:
         columns = [column for column in self.recipe.columns if isinstance(column, Categorical)]
         added = ADDED_PER_JOB_MAX if any(column.open for column in columns) else 0
         categories = sum(len(column.categories) for column in columns) + added
-        return 2 + categories + sum(map(edges.counts_max, self.bins))
+        votes = categories if self.is_contested(categories) else 0
+        return 2 + categories + votes + sum(map(edges.counts_max, self.bins))

@@ -9,6 +9,7 @@ from typing import Final
 
 import numpy as np
 
+from node.learning.spec import statistics
 from node.learning.spec.forest import Feature
 from node.learning.trees import edges
 from node.learning.trees.layout import CATEGORIES_MAX, Layout
@@ -19,6 +20,8 @@ from node.ml.ports import LearnerError
 
 CATEGORY_ROWS_MIN: Final = 20
 """A category with fewer training rows counts as missing, and the model doesn't name it."""
+FIRST_VOTE: Final = 1 << 20
+"""What a member gives its most common category. Its nth gets 1/n of that."""
 
 _LARGEST: Final = float(np.finfo(np.float32).max)
 
@@ -26,7 +29,7 @@ _LARGEST: Final = float(np.finfo(np.float32).max)
 def advance_preparation(layout: Layout, state: State, total: Total) -> State:
     """Read the rest of a sum, after its losses if it has any. The result has `edges` if boosting can begin."""
     if state.sums == WEIGHTS_SUM:
-        state = _read_categories(_read_weights(state, total), total)
+        state = _read_categories(layout, _read_weights(state, total), total)
     elif state.sums == LABELS_SUM:
         state = _read_labels(layout, state, total)
     buckets = tuple(
@@ -46,6 +49,17 @@ def advance_preparation(layout: Layout, state: State, total: Total) -> State:
     return replace(state, buckets=(), edges=found, usable=tuple(sorted([*state.usable, *numeric])))
 
 
+def votes_for(counts: Integers) -> Integers:
+    """Return a member's votes for a column's categories, from its own row counts.
+
+    The weights are those of the D'Hondt method, so members with different categories take turns, whatever their sizes,
+    and a category that several have ranks higher. A category with too few rows to be named gets no vote.
+    """
+    votes = np.empty_like(counts)
+    votes[np.argsort(-counts, kind="stable")] = FIRST_VOTE // np.arange(1, len(counts) + 1)
+    return np.where(counts >= statistics.CATEGORY_ROWS_MIN, votes, 0)
+
+
 def _read_weights(state: State, total: Total) -> State:
     [weight], [rows] = total.reals(1), total.counts(1).tolist()
     require_possible(weight >= 0 and (weight > 0) == (rows > 0), "the weights do not match the rows")
@@ -54,24 +68,25 @@ def _read_weights(state: State, total: Total) -> State:
     return replace(state, rows=rows, mean_weight=weight / rows)
 
 
-def _read_categories(state: State, total: Total) -> State:
+def _read_categories(layout: Layout, state: State, total: Total) -> State:
     features, usable = list(state.features), []
     for index, feature in enumerate(state.features):
         if feature.categories is None:
             continue
         counts = total.counts(len(feature.categories))
         require_possible(counts.sum() <= state.rows, "a column has more values than rows")
+        votes = total.counts(len(counts)) if layout.is_contested(len(counts)) else counts
         # A start forest keeps its categories.
         if not state.base:
-            features[index], counts = _frequent(feature, counts)
+            features[index], counts = _elected(feature, counts, votes)
         if 0 < counts.max(initial=0) < state.rows:
             usable.append(index)
     return replace(state, features=tuple(features), usable=tuple(usable))
 
 
-def _frequent(feature: Feature, counts: Integers) -> tuple[Feature, Integers]:
-    kept = np.sort(np.argsort(-counts, kind="stable")[:CATEGORIES_MAX])
-    kept = kept[counts[kept] >= CATEGORY_ROWS_MIN]
+def _elected(feature: Feature, counts: Integers, votes: Integers) -> tuple[Feature, Integers]:
+    ranked = np.lexsort((-counts, -votes))
+    kept = np.sort(ranked[counts[ranked] >= CATEGORY_ROWS_MIN][:CATEGORIES_MAX])
     names = feature.categories or ()
     return replace(feature, categories=tuple(names[at] for at in kept)), counts[kept]
 

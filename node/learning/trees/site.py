@@ -17,6 +17,7 @@ from node.learning.trees.histograms import Bins, Level, Nodes, Pairs, level_hist
 from node.learning.trees.layout import Layout
 from node.learning.trees.objectives import class_weights_of, derivatives, objective_of, outputs_of
 from node.learning.trees.prediction import margins
+from node.learning.trees.preparation import votes_for
 from node.learning.trees.splits import Splits, goes_right
 from node.learning.trees.state import LABELS_SUM, WEIGHTS_SUM, State, decode_state
 from node.learning.trees.table import Table
@@ -81,7 +82,7 @@ class Site:
         return [exact_sum(weights), exact_sum(every[training:]), *(sums or [exact_sum(weights * labels)])]
 
     def _counts(self, state: State) -> list[Integers]:
-        """The first sum's counts of categories, then those of the open buckets."""
+        """The first sum's counts of categories, each followed by any votes, then the counts of the open buckets."""
         named = [(at, feature.categories) for at, feature in enumerate(state.features) if state.sums == WEIGHTS_SUM]
         categories = {at: np.zeros(len(names), np.int64) for at, names in named if names}
         sizes = enumerate(map(edges.counts_in, state.buckets))
@@ -94,6 +95,9 @@ class Site:
                 categories[at] += np.bincount(_category_bins(rows), minlength=len(categories[at]) + 1)[1:]
             if at in buckets:
                 buckets[at] += edges.count_rows(state.buckets[at], rows)
+        for at, counts in categories.items():
+            if self._layout.is_contested(len(counts)):
+                categories[at] = np.concatenate([counts, votes_for(counts)])
         return [*categories.values(), *buckets.values()]
 
     def _boost(self, state: State) -> Iterator[Words]:

@@ -7,6 +7,7 @@ integer sums and elementwise IEEE operations are used, so every CPU gets the sam
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final
 
 import numpy as np
@@ -35,6 +36,8 @@ class Scoring:
     child_weight: float
     gain_min: float
     exponents: tuple[int, int]
+    directions: tuple[int, ...]
+    """Each feature's monotone constraint: 1, -1, or 0 for none."""
 
     def gradient(self, sums: Integers) -> Floats:
         """The gradients in `sums[0]`, shrunk by the L1 penalty."""
@@ -61,6 +64,19 @@ class Scoring:
         np.divide(gradient * gradient, cover + self.settings.reg_lambda, out=scores, where=cover >= self.child_weight)
         return scores
 
+    def bounded_weight(self, sums: Integers, bounds: Floats) -> Floats:
+        """The best step from `bounds[0]` to `bounds[1]`."""
+        return np.asarray(np.clip(self.weight(sums), bounds[0], bounds[1]))
+
+    def bounded_score(self, sums: Integers, bounds: Floats) -> Floats:
+        """Like `score`, for the `bounded_weight`. It is negative if the bounds force a step that raises the loss."""
+        if not any(self.directions):
+            return self.score(sums)
+        step, cover = self.bounded_weight(sums, bounds), self.cover(sums)
+        linear = sums[0] * float(np.ldexp(1.0, -self.exponents[0])) * step + self.settings.reg_alpha * np.abs(step)
+        scores = -2 * linear - (cover + self.settings.reg_lambda) * step * step
+        return np.where(cover >= self.child_weight, scores, -np.inf)
+
 
 def levels_of(splits: Splits) -> int:
     """Return the number of finished levels. The next level has `len(splits) + 1` nodes."""
@@ -81,16 +97,39 @@ def node_sums(splits: Splits, histograms: Integers, sizes: Sequence[int]) -> Int
     require_possible((sums == sums[:, :, :1]).all(), "the columns' histograms have different totals")
     has_rows = np.ones(1, np.bool_)
     for level in range(levels_of(splits)):
-        is_split = splits["feature"][(1 << level) - 1 : (2 << level) - 1] != LEAF
-        has_rows = np.stack([has_rows, is_split], axis=1).reshape(-1)
+        has_rows = np.stack([has_rows, _tested(splits, level) != LEAF], axis=1).reshape(-1)
     require_possible(((sums[1, :, 0] > 0) == has_rows).all(), "the rows are not in the tree's nodes")
     return sums[:, :, 0]
+
+
+def node_bounds(scoring: Scoring, splits: Splits, leaves: Integers) -> list[Floats]:
+    """Return the lowest and highest allowed step of each level's nodes. `leaves` has the sums below the last level.
+
+    As in XGBoost, children inherit their parent's bounds, and a split on a constrained feature divides them midway
+    between the children's steps. Gradients change while a pipelined tree grows, so all bounds follow from the latest
+    sums. If those have reversed the children's order, the parent's own step divides the bounds.
+    """
+    bounds = [np.array([[-np.inf], [np.inf]])]
+    if not any(scoring.directions):
+        return [bounds[0].repeat(1 << level, axis=1) for level in range(levels_of(splits) + 1)]
+    for level, (parents, children) in enumerate(pairwise(_level_sums(leaves))):
+        tested, below = _tested(splits, level), bounds[-1].repeat(2, axis=1)
+        directions = np.where(tested == LEAF, 0, np.take(scoring.directions, tested))
+        left, right = scoring.bounded_weight(children, below).reshape(-1, 2).T
+        is_ordered = directions * (right - left) >= 0
+        middle = np.where(is_ordered, (left + right) / 2, scoring.bounded_weight(parents, bounds[-1]))
+        nodes = np.flatnonzero(directions)
+        higher = 2 * nodes + (directions[nodes] > 0)
+        below[0, higher] = below[1, higher ^ 1] = middle[nodes]
+        bounds.append(below)
+    return bounds
 
 
 def best_splits(
     scoring: Scoring,
     histograms: Integers,
     sums: Integers,
+    bounds: Floats,
     features: Sequence[int],
     sizes: Sequence[int],
     is_categorical: Sequence[bool],
@@ -111,11 +150,12 @@ def best_splits(
     with_missing = np.flatnonzero(histograms[1][:, starts].any(axis=0)[owner])
     if len(with_missing):
         left = np.concatenate([left, left[:, :, with_missing] - histograms[:, :, starts[owner[with_missing]]]], axis=2)
-    scores = scoring.score(left) + scoring.score(sums[:, :, None] - left)
+    directions = np.take(scoring.directions, features)[np.concatenate([owner, owner[with_missing]])]
+    scores = _split_scores(scoring, left, sums[:, :, None] - left, bounds[:, :, None], directions)
     best, every = scores.argmax(axis=1), np.arange(nodes)
-    own = np.maximum(scoring.score(sums), 0)
+    own = np.nan_to_num(scoring.bounded_score(sums, bounds), neginf=0)
     gains = scores[every, best] - own
-    is_split = (gains > np.maximum(scoring.gain_min, own * _ROUNDING)) & (gains >= scoring.settings.gamma)
+    is_split = (gains > np.maximum(scoring.gain_min, np.abs(own) * _ROUNDING)) & (gains >= scoring.settings.gamma)
     lefts = np.where(is_split, left[:, every, best], sums)
     rights = sums - lefts
 
@@ -138,9 +178,9 @@ def best_splits(
     return splits, np.stack([lefts, rights], axis=2).reshape(2, -1)
 
 
-def leaf_values(scoring: Scoring, sums: Integers) -> Float32s:
-    """Return what nodes with these sums add to the margin."""
-    values = scoring.weight(sums) * scoring.settings.learning_rate
+def leaf_values(scoring: Scoring, sums: Integers, bounds: Floats) -> Float32s:
+    """Return what nodes with these sums and bounds add to the margin."""
+    values = scoring.bounded_weight(sums, bounds) * scoring.settings.learning_rate
     require_possible((np.abs(values) < _LARGEST).all(), "a leaf's value is too large")
     return (values + 0.0).astype(np.float32)
 
@@ -149,9 +189,6 @@ def tree_of(
     scoring: Scoring, splits: Splits, leaves: Integers, features: Sequence[Feature], edges: Sequence[Float32s]
 ) -> Tree:
     """Return the tree without the nodes that only pass their rows on. `leaves` has the sums below the last level."""
-    levels = [leaves]
-    while levels[0].shape[1] > 1:
-        levels.insert(0, levels[0].reshape(2, -1, 2).sum(axis=2))
     tested = [*splits["feature"].tolist(), *[LEAF] * leaves.shape[1]]
     right = goes_right(splits)
     positions, left, thresholds, categories = [0], [], [], {}
@@ -167,10 +204,13 @@ def tree_of(
         bins = np.flatnonzero(right[position, 1:]).tolist()
         if features[index].categories is not None:
             categories[node] = tuple(bins)
+        elif bins and bins[0]:
+            thresholds[node] = edges[index][bins[0] - 1]
         else:
-            # A split of missing values from all others has a threshold that no value is below.
-            thresholds[node] = edges[index][bins[0] - 1] if bins[0] else -_LARGEST
-    sums = np.concatenate(levels, axis=1)[:, positions]
+            # A split of missing values from all others has a threshold below or above every value.
+            thresholds[node] = -_LARGEST if bins else _LARGEST
+    sums = np.concatenate(_level_sums(leaves), axis=1)[:, positions]
+    bounds = np.concatenate(node_bounds(scoring, splits, leaves), axis=1)[:, positions]
     is_split = np.array(left) != LEAF
     inner = np.where(is_split, positions, 0)
     return Tree(
@@ -178,8 +218,30 @@ def tree_of(
         left=np.array(left, np.int32),
         threshold=np.array(thresholds, np.float32),
         default_left=is_split & (right[inner, 0] == 0),
-        value=leaf_values(scoring, sums),
+        value=leaf_values(scoring, sums, bounds),
         gain=np.minimum(splits["gain"][inner] * is_split, _LARGEST).astype(np.float32),
         cover=np.minimum(scoring.cover(sums), _LARGEST).astype(np.float32),
         right_categories=categories,
     )
+
+
+def _split_scores(
+    scoring: Scoring, left: Integers, right: Integers, bounds: Floats, directions: NDArray[np.intp]
+) -> Floats:
+    """The sum of the children's scores for each node and candidate, or -inf if their steps break its constraint."""
+    scores = scoring.bounded_score(left, bounds) + scoring.bounded_score(right, bounds)
+    if directions.any():
+        rise = scoring.bounded_weight(right, bounds) - scoring.bounded_weight(left, bounds)
+        scores[directions * rise < 0] = -np.inf
+    return scores
+
+
+def _level_sums(leaves: Integers) -> list[Integers]:
+    levels = [leaves]
+    while levels[0].shape[1] > 1:
+        levels.insert(0, levels[0].reshape(2, -1, 2).sum(axis=2))
+    return levels
+
+
+def _tested(splits: Splits, level: int) -> NDArray[np.int16]:
+    return splits["feature"][(1 << level) - 1 : (2 << level) - 1]

@@ -96,7 +96,19 @@ WIDE = [{"kind": "numeric", "name": f"x{number}"} for number in range(500)]
         (job({"eta": 0.3}), "no `eta`; use `learning_rate`"),
         (job({"lambda": 2}), "no `lambda`; use `reg_lambda`"),
         (job({"subsample": 0.5}), "don't support XGBoost's `subsample`: the only sampling"),
-        (job({"monotone_constraints": [1]}), "don't support XGBoost's `monotone_constraints`; remove it"),
+        (job({"max_delta_step": 1}), "don't support XGBoost's `max_delta_step`; remove it"),
+        *(
+            (job({"monotone_constraints": given}), "by column name, such as monotone_constraints = ")
+            for given in ([1], "(1)", {"age": 2}, {"age": True}, {"age": "increasing"})
+        ),
+        (job({"monotone_constraints": {"ages": 1}}), "ages, which is not an input column; did you mean age"),
+        (job({"monotone_constraints": {"ill": 0}}), "ill, which is not an input column; remove it"),
+        (job({"monotone_constraints": {"age": 1}}, {"label": CLASSES}), "needs a numeric label or two classes"),
+        (job({"monotone_constraints": {"age": 1}}, {"columns": [CLASSES | {"name": "age"}]}), "have no order"),
+        (
+            job({"monotone_constraints": {"age": 1}}, {"columns": [AGE | {"kind": "date", "parts": ["month"]}]}),
+            "parts are cyclic",
+        ),
         (job({"maxdepth": 3}), "did you mean `max_depth`"),
         (job({"max_depth": 11}), r"max_depth: Input should be less than or equal to 10\.$"),
         (job({"n_estimators": 31}), "`rounds` and `n_estimators` mean the same, but differ"),
@@ -131,6 +143,21 @@ def test_a_tree_recipe_is_encoded_without_training_and_clip():
 
     assert not {"training", "clip"} & recipe.model_dump().keys()
     assert JobSpec.from_json(recipe.model_dump()).recipe == recipe
+
+
+@pytest.mark.parametrize(
+    "setting", [{"monotone_constraints": {"age": 1}}, {"monotone_constraints": {}}, {"version": 2}]
+)
+def test_settings_that_earlier_releases_cannot_read_need_protocol_4(setting):
+    proposed = proposal(job(setting))
+
+    assert proposed.call(4)[0] == proposal(job()).call(3)[0]
+    with pytest.raises(JobFileError, match=f"`{next(iter(setting))}.* needs protocol version 4, but the network has 3"):
+        proposed.call(3)
+
+
+def test_a_recipe_without_constraints_keeps_its_encoding():
+    assert "monotone_constraints" not in model_of(proposal(job())).model_dump()
 
 
 def test_other_models_still_need_training():

@@ -15,7 +15,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_model
-from node.learning.spec.open_categories import ADDED_PER_JOB_MAX, ADDED_PER_MEMBER_MAX, union
+from node.learning.spec.open_categories import ADDED_PER_JOB_MAX, union
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import canonical_json
 from node.learning.spec.statistics import combine, read_blob
@@ -103,7 +103,7 @@ def test_a_member_with_many_open_columns_stays_within_its_total(tmp_path):
 
     counts = [len(added) for added in read_blob(recipe, blob_of(path, recipe)).additions.values()]
 
-    assert (sum(counts), min(counts)) == (ADDED_PER_MEMBER_MAX, 56)
+    assert (sum(counts), min(counts)) == (512, 56)
 
 
 def test_rows_use_the_features_that_other_members_added(table):
