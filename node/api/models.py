@@ -145,6 +145,7 @@ class Models:
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
+        threshold: float | str | None = None,
     ) -> Predictions:
         """Predict each row of a file, in order.
 
@@ -156,15 +157,20 @@ class Models:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
+            threshold: For two classes, the probability from which the column `LABEL_predicted` has class 1, or the
+                second class. `"CLASS=0.2"` names the class. `answers` are probabilities either way.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.predict import column_descriptions, columns_of
         from node.learning.evaluation.predict import predict as predict_in_process
+        from node.learning.evaluation.thresholds import Threshold
         from node.learning.worker import one_shot
 
         path, _ = await self._file_of(model)
         content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
+        spec = JobSpec.within(open_model(content)[0])
+        rule = None if threshold is None else Threshold.parse(spec.recipe, threshold)
 
         def run_prediction(source: Path) -> Predictions:
             predict_fn = predict_in_process
@@ -172,12 +178,11 @@ class Models:
                 # A custom program runs in a sandboxed subprocess.
                 predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
             predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=hints)
-            columns = columns_of(predictions, content)
-            meanings = {name: meaning for name, meaning in column_descriptions(content).items() if name in columns}
-            is_opaque = JobSpec.within(open_model(content)[0]).loads_data
+            columns = columns_of(predictions, content, rule)
+            meanings = {name: text for name, text in column_descriptions(content, rule).items() if name in columns}
             if is_data_set(self._session, data):
-                return Predictions(predictions, columns, meanings, Path(data), is_opaque, _in_memory(source))
-            return Predictions(predictions, columns, meanings, source, is_opaque)
+                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, _in_memory(source))
+            return Predictions(predictions, columns, meanings, source, spec.loads_data)
 
         async with find_data(self._session, data) as source:
             return await run_in_thread(lambda: run_prediction(source))

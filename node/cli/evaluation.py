@@ -28,6 +28,8 @@ _METRIC_TITLES = {
     "calibration_error": "calibration error",
     "r_squared": "R²",
     "mean_error": "mean absolute error",
+    "average_precision": "average precision",
+    "rmse": "RMSE",
     C_INDEX: "C-index",
 }
 _TOO_FEW_ROWS = (

@@ -13,7 +13,8 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
-from node.cli.basics import Json, console, print_json, print_note, print_table, sanitize, write_out
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize, write_out
+from node.cli.boosting import constraint_rows
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import Missing, ReadAs, Real
@@ -64,6 +65,14 @@ def predict(
     read_as: ReadAs = None,
     missing: Missing = None,
     real: Real = None,
+    threshold: Annotated[
+        str | None,
+        typer.Option(
+            metavar="[CLASS=]PROBABILITY",
+            help="For two classes: predict class 1, the second class or CLASS if its probability is at least this. "
+            "The result is the column `LABEL_predicted`.",
+        ),
+    ] = None,
 ) -> None:
     """Predict a probability, class, number, risk score or array for each row or example.
 
@@ -77,11 +86,21 @@ def predict(
     # Imported here because it loads NumPy, which would slow down every other command.
     from node.learning.evaluation.outputs import ARRAY_SUFFIXES, as_json, describe
 
+    if threshold is not None and (out.suffix.lower() in ARRAY_SUFFIXES if out else json is not None):
+        raise CommandError(
+            "--threshold sets a column, but JSON and NumPy files have only probabilities; use --out FILE.csv"
+        )
     formats, source = read_as or [], model_source(model, version)
     predictions = call_member(
         context.obj,
         lambda member: member.models.predict(
-            source, data, accept_range=accept_range or (), read_as=formats, missing=missing or (), real=real or ()
+            source,
+            data,
+            accept_range=accept_range or (),
+            read_as=formats,
+            missing=missing or (),
+            real=real or (),
+            threshold=threshold,
         ),
     )
     if json is not None:
@@ -214,7 +233,7 @@ def _size_rows(info: Model) -> list[tuple[str, str]]:
         return [("parameters", str(info.parameters))]
     spec = JobSpec.from_json(info.preparation["recipe"])
     recipe = spec.recipe
-    settings = recipe.model.model_dump(exclude={"kind", "version"}, exclude_none=True)
+    settings = recipe.model.model_dump(exclude={"kind", "version", "monotone_constraints"}, exclude_none=True)
     settings["min_child_weight"] = child_weight_of(recipe)
     rows = [
         ("label", f"{recipe.label_name} ({trees.objective})"),
@@ -225,7 +244,7 @@ def _size_rows(info: Model) -> list[tuple[str, str]]:
         loss = loss_name(spec.tree_loss, is_weighted=spec.is_tree_loss_weighted)
         rows.append(("best round", f"{trees.best_round}, with a validation {loss} of {number(trees.validation_loss)}"))
     shown = (f"{name}={jsonlib.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value != {})
-    return [*rows, ("settings", ", ".join(shown))]
+    return [*rows, *constraint_rows(spec), ("settings", ", ".join(shown))]
 
 
 def _print_importances(info: Model) -> None:

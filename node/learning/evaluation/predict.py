@@ -14,11 +14,13 @@ from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
+from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
 
 
@@ -78,25 +80,30 @@ def _for_user(recipe: Recipe, output: Any) -> Any:
     return dict(zip(recipe.classes, output, strict=True)) if recipe.classes else output
 
 
-def columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
-    """Convert the result of `predict` to output columns. There are none for outputs such as images."""
-    columns = _columns_of([output for output in outputs if output is not None], file)
+def columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None = None) -> dict[str, list[Any]]:
+    """Convert the result of `predict` to output columns. There are none for outputs such as images.
+
+    Raises `LearnerError` if `threshold` cannot apply to the outputs.
+    """
+    columns = _columns_of([output for output in outputs if output is not None], file, threshold)
     cells = {name: iter(column) for name, column in columns.items()}
     return {name: [None if output is None else next(cells[name]) for output in outputs] for name in columns}
 
 
-def _columns_of(outputs: Sequence[Any], file: bytes) -> dict[str, list[Any]]:
+def _columns_of(outputs: Sequence[Any], file: bytes, threshold: Threshold | None) -> dict[str, list[Any]]:
     recipe = _open(file)[0].recipe
     if recipe.label is None:
         return flat_columns("prediction", outputs or [None]) or {}
     if _are_arrays(outputs):
+        if threshold is not None:
+            raise LearnerError("A threshold needs one probability per row, but this model predicts arrays. Remove it.")
         return flat_columns(f"{recipe.label_name}_probability", outputs) or {}
-    return {column.name: list(map(column.value, outputs)) for column in _output_columns(file)}
+    return {column.name: list(map(column.value, outputs)) for column in _output_columns(file, threshold)}
 
 
-def column_descriptions(file: bytes) -> dict[str, str]:
+def column_descriptions(file: bytes, threshold: Threshold | None = None) -> dict[str, str]:
     """Return a description of each output column of a model that predicts one label per row, by name."""
-    return {column.name: column.meaning for column in _output_columns(file)}
+    return {column.name: column.meaning for column in _output_columns(file, threshold)}
 
 
 def write_with_predictions(
@@ -163,7 +170,7 @@ def _open(file: bytes) -> tuple[Preprocessing, bytes]:
     return read_preprocessing(preprocessing_json), parameters
 
 
-def _output_columns(file: bytes) -> list[_OutputColumn]:
+def _output_columns(file: bytes, threshold: Threshold | None) -> list[_OutputColumn]:
     recipe = _open(file)[0].recipe
     label = recipe.label_name
 
@@ -179,16 +186,26 @@ def _output_columns(file: bytes) -> list[_OutputColumn]:
         return [_OutputColumn(f"{label}_predicted", f"the predicted value of {label}", float)]
     if not recipe.classes:
         return [
+            *(
+                [_OutputColumn(f"{label}_predicted", threshold.meaning, lambda output: int(threshold.class_of(output)))]
+                if threshold
+                else []
+            ),
             _OutputColumn(f"{label}_probability", f"the probability that {label} is 1", float),
             of_class("0", lambda output: 1 - output),
             of_class("1", float),
         ]
+    class_of = threshold.class_of if threshold else _most_likely
     return [
-        _OutputColumn(f"{label}_predicted", "the most likely class", lambda output: max(output, key=output.get)),
+        _OutputColumn(f"{label}_predicted", threshold.meaning if threshold else "the most likely class", class_of),
         _OutputColumn(
             f"{label}_probability",
             "the probability of the predicted class; to rank rows, use the column of a specific class",
-            lambda output: max(output.values()),
+            lambda output: output[class_of(output)],
         ),
         *(of_class(name, itemgetter(name)) for name in recipe.classes),
     ]
+
+
+def _most_likely(output: Any) -> str:
+    return str(max(output, key=output.get))

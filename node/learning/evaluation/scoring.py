@@ -7,7 +7,7 @@ chapter 2). Either way, the standard error is that of the replicates' mean, and 
 """
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -80,6 +80,7 @@ def report_on(
     else:
         notes[:0] = code_warnings(recipe, rows)
         rows, groups = rows.part(np.flatnonzero(is_held_out)), all_groups[is_held_out]
+    notes += _notes_on_metrics(recipe, rows, is_test_file=split is None)
     return replace(score(preprocessing, parameters, rows, groups).report, notes=tuple(notes[:NOTES_MAX]))
 
 
@@ -127,14 +128,14 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
     recipe, selection = preprocessing.recipe, JobSpec.from_json(preprocessing.recipe.model_dump(mode="json")).selection
     backend = backend_for(recipe)
     evaluation, outputs = backend.score((preprocessing, parameters), rows)
-    values, replicates = _values(evaluation), {}
+    values, replicates = _values(recipe, evaluation, outputs), {}
     distinct, ranks = np.unique(groups, return_inverse=True)
     # A program that splits its own data cannot evaluate a part of it.
     if len(distinct) >= BLOCKS and (rows.examples is None or rows.examples.own_split() is None):
         blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
         if outputs is not None and rows.labels is not None:
             paired, masks = _outputs_by_block(preprocessing, parameters, rows, outputs, blocks)
-            built_in = _values(backend.measure(recipe, outputs))
+            built_in = _values(recipe, backend.measure(recipe, outputs), outputs)
             # A program's `evaluate` may return its own metric under the name of a built-in one.
             standard = {name: value for name, value in values.items() if built_in.get(name) == value}
             replicates = _jackknife(recipe, paired, masks, standard)
@@ -169,6 +170,14 @@ def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: Mode
     return Difference(model, baseline, estimate, "better" if (estimate.value > 0) == first.report.maximize else "worse")
 
 
+def _notes_on_metrics(recipe: Recipe, rows: Rows, *, is_test_file: bool) -> Iterator[str]:
+    if recipe.weight is not None and not recipe.uses_load_data:
+        also = ", so rows with weight 0 count too" if is_test_file else ""
+        yield f"the metrics ignore the sample weights in column {recipe.weight}{also}"
+    if len(recipe.classes) == 2 and rows.labels is not None and 2 * np.count_nonzero(rows.labels) > rows.count:
+        yield f"the average precision is that of the second class, {recipe.classes[1]}, which most rows have"
+
+
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
     """The groups of a file's rows, if the job has groups and the file identifies them."""
     if rows.examples is None and not isinstance(recipe.privacy_unit or recipe.held_out, str):
@@ -196,29 +205,34 @@ def _jackknife(
     recipe: Recipe, outputs: LabelledOutputs, blocks: Sequence[Mask], values: Mapping[str, float]
 ) -> dict[str, Floats]:
     measure = backend_for(recipe).measure
-    rests = [measure(recipe, LabelledOutputs(outputs.labels[~block], outputs.predictions[~block])) for block in blocks]
+    parts = (LabelledOutputs(outputs.labels[~block], outputs.predictions[~block]) for block in blocks)
+    rests = [_values(recipe, measure(recipe, part), part) for part in parts]
     return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, values).items()}
 
 
 def _random_groups(
     preprocessing: Preprocessing, parameters: bytes, rows: Rows, blocks: Sequence[Mask], names: Collection[str]
 ) -> dict[str, Floats]:
+    recipe, model = preprocessing.recipe, (preprocessing, parameters)
     try:
-        parts = [evaluate_rows(preprocessing, parameters, rows.part(np.flatnonzero(block))) for block in blocks]
+        scored = (backend_for(recipe).score(model, rows.part(np.flatnonzero(block))) for block in blocks)
+        parts = [_values(recipe, evaluation, outputs) for evaluation, outputs in scored]
     except ProgramError:
         # The program evaluated all rows, but a block may be too small for it or lack a class.
         return {}
     return _by_metric(parts, names)
 
 
-def _by_metric(evaluations: Sequence[Evaluation], names: Collection[str]) -> dict[str, Floats]:
-    """The values of each metric that is defined in every evaluation."""
-    columns = {name: np.array([one.value_of(name) for one in evaluations], np.float64) for name in names}
-    return {name: column for name, column in columns.items() if np.isfinite(column).all()}
+def _by_metric(parts: Sequence[Mapping[str, float]], names: Collection[str]) -> dict[str, Floats]:
+    """The values of each metric that is defined in every part."""
+    return {name: np.array([part[name] for part in parts]) for name in names if all(name in part for part in parts)}
 
 
-def _values(evaluation: Evaluation) -> dict[str, float]:
+def _values(recipe: Recipe, evaluation: Evaluation, outputs: LabelledOutputs | None) -> dict[str, float]:
+    """The metrics that are defined. A program's own take precedence."""
     values = {name: evaluation.value_of(name) for name in (*evaluation.metrics, *BUILT_IN_METRICS)}
+    for name, value in ({} if outputs is None else outputs.report_metrics(recipe)).items():
+        values.setdefault(name, value)
     return {name: value for name, value in values.items() if value is not None and math.isfinite(value)}
 
 

@@ -90,6 +90,30 @@ def evaluate_numbers(labels: Floats, predictions: Floats) -> Evaluation:
     return Evaluation(None, None, len(labels), None, r_squared, float(np.abs(labels - predictions).mean()))
 
 
+def average_precision(labels: Floats, probabilities: Floats) -> float | None:
+    """Return the mean precision at the positive rows' scores, without interpolation. None unless two classes occur.
+
+    With two classes, the second is positive. With more, it is the one-vs-rest macro average over those that occur.
+    """
+    if len(present := np.unique(labels)) < 2:
+        return None
+    if probabilities.ndim == 1 or probabilities.shape[1] == 2:
+        return _average_precision(labels == 1, probabilities if probabilities.ndim == 1 else probabilities[:, 1])
+    return float(np.mean([_average_precision(labels == index, probabilities[:, int(index)]) for index in present]))
+
+
+def root_mean_squared_error(labels: Floats, predictions: Floats) -> float | None:
+    """Return the RMSE, or None without rows."""
+    return float(np.sqrt(np.square(labels - predictions).mean())) if len(labels) else None
+
+
+def _average_precision(targets: Mask, scores: Floats) -> float:
+    # Rows with equal scores pass a threshold together.
+    _, ranks, rows = np.unique(-scores, return_inverse=True, return_counts=True)
+    positives = np.bincount(ranks, targets)
+    return float((positives * positives.cumsum() / rows.cumsum()).sum() / positives.sum())
+
+
 def _f1(targets: Mask, predicted: Mask) -> float | None:
     """Return the F1 score, or None if there are no actual or predicted positives."""
     total = int(targets.sum()) + int(predicted.sum())

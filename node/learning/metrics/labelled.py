@@ -1,13 +1,16 @@
 """A model's predictions, paired with the labels."""
 
-import math
 from dataclasses import dataclass, replace
-
-import numpy as np
 
 from node.learning.data.rows import Floats, untransformed
 from node.learning.metrics.concordance import evaluate_survival
-from node.learning.metrics.formulas import evaluate, evaluate_classes, evaluate_numbers
+from node.learning.metrics.formulas import (
+    average_precision,
+    evaluate,
+    evaluate_classes,
+    evaluate_numbers,
+    root_mean_squared_error,
+)
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.metrics import Evaluation
@@ -35,9 +38,15 @@ class LabelledOutputs:
     def evaluate_with_loss(self, recipe: Recipe) -> Evaluation:
         """Like `evaluate`, and select the log loss or, for a numeric label, the root mean squared error."""
         evaluation = self.evaluate(recipe)
-        if not len(self.labels):
-            return evaluation
         loss = evaluation.log_loss
         if loss is None:
-            loss = math.sqrt(np.square(self.labels - self.predictions).mean())
-        return replace(evaluation, metrics={LOSS: loss}, selected=LOSS)
+            loss = root_mean_squared_error(self.labels, self.predictions)
+        return evaluation if loss is None else replace(evaluation, metrics={LOSS: loss}, selected=LOSS)
+
+    def report_metrics(self, recipe: Recipe) -> dict[str, float | None]:
+        """The metrics that only a member's own reports have. A job neither computes nor publishes them."""
+        if isinstance(recipe.label, Numeric):
+            return {"rmse": root_mean_squared_error(untransformed(recipe.label, self.labels), self.predictions)}
+        if recipe.is_classification:
+            return {"average_precision": average_precision(self.labels, self.predictions)}
+        return {}

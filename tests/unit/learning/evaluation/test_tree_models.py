@@ -96,12 +96,15 @@ def test_metrics_equal_scikit_learns(tmp_path, task):
         expected = {
             "r_squared": metrics.r2_score(labels, predicted),
             "mean_error": metrics.mean_absolute_error(labels, predicted),
-            "loss": metrics.root_mean_squared_error(labels, predicted),
+            **dict.fromkeys(("rmse", "loss"), metrics.root_mean_squared_error(labels, predicted)),
         }
     else:
         expected = {
             "auc": metrics.roc_auc_score(
                 labels, predicted if task == "classes" else predicted[:, 1], multi_class="ovr"
+            ),
+            "average_precision": metrics.average_precision_score(
+                labels, predicted if task == "classes" else predicted[:, 1]
             ),
             "accuracy": metrics.accuracy_score(labels, predicted.argmax(1)),
             "f1": metrics.f1_score(labels, predicted.argmax(1), average="binary" if task == "binary" else "macro"),
@@ -112,7 +115,27 @@ def test_metrics_equal_scikit_learns(tmp_path, task):
 
     assert {name: report.metrics[name].value for name in expected} == pytest.approx(expected)
     assert (report.metric, report.maximize) == ("loss", False)
-    assert report.headline.standard_error > 0
+    assert all(estimate.standard_error > 0 for estimate in report.metrics.values())
+
+
+@pytest.mark.parametrize("task", ["binary", "classes"])
+@pytest.mark.parametrize(("rounds", "depth"), [(0, 1), (1, 1), (1, 3)])
+def test_average_precision_handles_tied_scores(tmp_path, task, rounds, depth):
+    file = random_model_file(3, task, rounds=rounds, depth=depth)
+    labels, predicted = write_rows(tmp_path / "rows.csv", file)
+
+    value = report_on(file, tmp_path / "rows.csv").metrics["average_precision"].value
+
+    expected = metrics.average_precision_score(labels, predicted if task == "classes" else predicted[:, 1])
+    assert value == pytest.approx(expected)
+
+
+def test_a_report_says_that_it_ignores_sample_weights(tmp_path):
+    write_rows(tmp_path / "rows.csv", file := random_model_file(recipe=tree_recipe(weight="w")))
+
+    notes = report_on(file, tmp_path / "rows.csv").notes
+
+    assert "the metrics ignore the sample weights in column w, so rows with weight 0 count too" in notes
 
 
 @pytest.mark.parametrize(("rounds", "depth"), [(0, 1), (1, 1), (1, 3), (5, 4)])
