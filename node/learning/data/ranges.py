@@ -3,18 +3,28 @@
 The checks apply to whole columns. Individual outliers are clipped during preprocessing.
 """
 
+import math
 from typing import Final
 
 import numpy as np
 
-from node.learning.data.rows import Floats, Rows, transformed
+from node.learning.data.rows import Floats, Rows, transformed, untransformed
 from node.learning.spec.columns import Numeric
 from node.learning.spec.distribution import differs, format_value
-from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.statistics import MEAN_STEPS
 
 ROWS_MIN: Final = 10
 """Smaller samples can be far from the training distribution by chance."""
+FACTOR_MAX: Final = 3.0
+"""Another population's values may be this many times as large or as small, beyond sampling and rounding error."""
+STANDARD_ERRORS: Final = 3.5
+"""The allowance for sampling error."""
+UNIT_FACTOR_MIN: Final = 1.25
+"""A smaller ratio is no other unit, however narrow the column is. An example is the latitude of another region."""
+OUTLIERS_MAX: Final = 2
+"""So many of the largest values are no evidence."""
 
 
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
@@ -25,6 +35,8 @@ def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
         if column.range is not None and raw is not None:
             values = _present(raw)
             low, high = transformed(column, np.array(column.range))
+            if low <= 0 <= high and len(nonzero := _measurements(values)):
+                values = nonzero
             if 2 * np.count_nonzero((values < low) | (values > high)) > len(values):
                 reasons[column.name] = _describe(
                     column, values, _format_range(*(f"{end:.15g}" for end in column.range)), "the job expects"
@@ -38,13 +50,81 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
     for column in preprocessing.recipe.columns:
         if isinstance(column, Numeric) and column.name not in reasons:
             values, scaling = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
-            if len(values) >= ROWS_MIN and differs(
-                float(np.median(values)), float(np.std(values)), scaling.mean, scaling.scale
-            ):
-                bounds = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
-                expected = _format_range(*(format_value(column, end) for end in bounds))
-                reasons[column.name] = _describe(column, values, expected, "the model was trained on about")
+            if len(values) < ROWS_MIN:
+                continue
+            is_shifted = _is_shifted(column, values, scaling)
+            # A private job's scaling comes from the declared range, and says nothing about the distribution.
+            if is_shifted or (preprocessing.recipe.privacy is None and _is_rescaled(column, values, scaling)):
+                low, high = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
+                expected = _format_range(format_value(column, low), format_value(column, high))
+                if low < 0 <= values.min():
+                    expected = f"0 to {format_value(column, high)}"
+                    expected += f", on average {format_value(column, scaling.mean)}" if scaling.mean > 0 else ""
+                shown = values if is_shifted else _measurements(values)
+                reasons[column.name] = _describe(column, shown, expected, "the model was trained on about")
     return reasons
+
+
+def _is_shifted(column: Numeric, values: Floats, scaling: Standardization) -> bool:
+    """Whether the median is many standard deviations from the training mean."""
+    median = float(np.median(values))
+    with np.errstate(over="ignore"):
+        low, high = sorted(untransformed(column, np.array([median, scaling.mean])).tolist(), key=abs)
+    is_near = low * high > 0 and high / low < UNIT_FACTOR_MIN
+    # A flag that was rare in training may be common here.
+    is_flag = 0 <= scaling.mean <= 1 and bool(np.isin(values, transformed(column, np.array([0.0, 1.0]))).all())
+    return not is_near and not is_flag and differs(median, float(np.std(values)), scaling.mean, scaling.scale)
+
+
+def _is_rescaled(column: Numeric, values: Floats, scaling: Standardization) -> bool:
+    """Whether the values are a multiple or a fraction of the training values.
+
+    In a skewed column, that moves the median by few standard deviations, so this compares magnitudes instead.
+    """
+    sizes = np.sort(np.abs(_measurements(values)))
+    if not len(sizes):
+        return False
+    share, sizes = len(sizes) / len(values), sizes[:-OUTLIERS_MAX]
+    larger, smaller = (
+        transformed(column, untransformed(column, sizes) * factor) for factor in (FACTOR_MAX, 1 / FACTOR_MAX)
+    )
+    return _are_too_small(larger, share, scaling) or _are_too_large(column, smaller, share, scaling)
+
+
+def _are_too_small(sizes: Floats, share: float, scaling: Standardization) -> bool:
+    """Compare with the median of a log-normal distribution with the model's moments. `share` is that of non-zeros."""
+    mean = _least_mean(scaling)
+    median = mean * mean / math.hypot(mean, scaling.scale) / share
+    # Another population, such as new customers, may have a low median, but still has some large values.
+    if np.quantile(sizes, 0.9) * math.sqrt(share) > math.hypot(scaling.mean, scaling.scale):
+        return False
+    # A sign test.
+    return bool(np.count_nonzero(sizes >= median) < (len(sizes) - STANDARD_ERRORS * math.sqrt(len(sizes))) / 2)
+
+
+def _are_too_large(column: Numeric, sizes: Floats, share: float, scaling: Standardization) -> bool:
+    """Compare with the model's second moment. `share` is that of non-zeros."""
+    # Rounding may have halved the variance, which matters more the more zeros there are.
+    median, square = float(np.median(sizes)), scaling.mean**2 + (2 - share) * scaling.scale**2
+    error = STANDARD_ERRORS / math.sqrt(len(sizes))
+    if column.transform == "none":
+        # Missing codes and heavy tails inflate the second moment too, but leave the median.
+        return median * share > _least_mean(scaling) / 2 and bool(
+            share * np.square(sizes).mean() > (1 + error) * square
+        )
+    # Unlike the mean of the logarithms, E[x^2] / E[x] does not depend on the share of zeros.
+    return (median - error * scaling.scale) * _least_mean(scaling) > square
+
+
+def _least_mean(scaling: Standardization) -> float:
+    """The smallest magnitude that the mean can have had before the members rounded it."""
+    return max(0.0, abs(scaling.mean) - scaling.scale / MEAN_STEPS / 2)
+
+
+def _measurements(values: Floats) -> Floats:
+    """The values other than 0, which is the same in every unit. Empty if they are few, or may be flags or codes."""
+    nonzero = values[values != 0]
+    return nonzero if len(nonzero) >= ROWS_MIN and len(np.unique(nonzero)) > OUTLIERS_MAX else nonzero[:0]
 
 
 def _present(values: Floats) -> Floats:

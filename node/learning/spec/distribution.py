@@ -1,5 +1,6 @@
 """Compares the distributions of a numeric column, to detect members that use another unit or a missing code."""
 
+import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from statistics import median
@@ -18,6 +19,8 @@ RATIO_MAX: Final = 16.0
 """Largest accepted ratio between standard deviations. In the built-in scenarios it is at most 2."""
 INFLATION_MAX: Final = 5.0
 """Largest accepted ratio of a member's standard deviation to another's, if its mean is shifted too."""
+FACTOR_MAX: Final = 6.0
+"""Largest accepted ratio between members of both the mean and the standard deviation."""
 NOTES_MAX: Final = 10
 """Keeps a member with bad statistics for hundreds of columns from flooding everyone's output."""
 
@@ -44,7 +47,7 @@ def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> lis
     outliers = [
         org
         for org in by_member
-        if _differs_from_most(by_member[org], [by_member[other] for other in by_member if other != org])
+        if _differs_from_most(column, by_member[org], [by_member[other] for other in by_member if other != org])
     ]
     if not outliers:
         return []
@@ -55,14 +58,28 @@ def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> lis
     return [f"column {column.name}: the mean is {', '.join(descriptions)}; {advice}"]
 
 
-def _differs_from_most(own: Moments, others: Sequence[Moments]) -> bool:
-    count = sum(differs(own.mean, own.spread, other.mean, other.spread) or _is_inflated(own, other) for other in others)
+def _differs_from_most(column: Numeric, own: Moments, others: Sequence[Moments]) -> bool:
+    count = sum(
+        differs(own.mean, own.spread, other.mean, other.spread)
+        or _is_inflated(own, other)
+        or _is_rescaled(column, own, other)
+        for other in others
+    )
     return 2 * count > len(others)
 
 
 def _is_inflated(own: Moments, usual: Moments) -> bool:
     """A code such as 999 widens the spread more than it shifts the mean, so measure the shift in the usual spread."""
     return own.spread > INFLATION_MAX * usual.spread and abs(own.mean - usual.mean) > usual.spread
+
+
+def _is_rescaled(column: Numeric, own: Moments, other: Moments) -> bool:
+    """In a skewed column, another unit shifts the mean by few standard deviations, so compare magnitudes."""
+    low, high = sorted((own, other), key=lambda moments: abs(moments.mean))
+    if column.transform == "signed_log":
+        return abs(high.mean) - abs(low.mean) > max(math.log(FACTOR_MAX), min(low.spread, high.spread))
+    # A flag has a mean of at most 1, and may be rare at one member only.
+    return abs(high.mean) > max(1, FACTOR_MAX * abs(low.mean)) and high.spread > FACTOR_MAX * low.spread
 
 
 def differs(mean: float, spread: float, usual_mean: float, usual_spread: float) -> bool:

@@ -17,7 +17,7 @@ from node.learning.spec.distribution import NOTES_MAX, distribution_warnings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import Preprocessing, prepare
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.statistics import Scaling, write_blob
+from node.learning.spec.statistics import Scaling, combine, write_blob
 from node.learning.worker.output_checks import prepared_model
 from node.learning.worker.process import Worker
 from node.ml.ports import LearnerError
@@ -214,3 +214,93 @@ def test_a_code_that_inflates_a_members_spread_does_not_hide_its_shift(others):
     (note,) = told(recipe(), a=[999] * 72 + weights[72:], **dict.fromkeys(others, weights))
 
     assert "about 190 at a, about 80 at the others" in note
+
+
+SHAPES = {
+    "log-normal": lambda source, count: source.lognormal(-0.2, 0.8, count),
+    "heavy tail": lambda source, count: source.lognormal(3, 1.2, count),
+    "exponential": lambda source, count: source.exponential(9, count),
+    "negative": lambda source, count: -source.lognormal(3, 1, count),
+    "half zeros": lambda source, count: source.lognormal(8, 0.5, count) * (source.random(count) < 0.5),
+    "mostly zeros": lambda source, count: source.lognormal(5, 1, count) * (source.random(count) < 0.1),
+    "Pareto": lambda source, count: 100 * (1 + source.pareto(1.2, count)),
+    "near zero": lambda source, count: source.gamma(0.2, 50, count),
+}
+
+
+def samples(shape: str, *counts: int) -> list[Any]:
+    source = np.random.default_rng(0)
+    return [SHAPES[shape](source, count) for count in counts]
+
+
+def trained(declared: Recipe, values: Any) -> Preprocessing:
+    return prepare(declared, combine(declared, {A: write_blob(rows(declared, values).numeric, {})}))
+
+
+@pytest.mark.parametrize("transform", ["none", "signed_log"])
+@pytest.mark.parametrize("factor", [1 / 1000, 1 / 17.1, 17.1, 1000])
+@pytest.mark.parametrize("shape", ["log-normal", "heavy tail", "exponential", "negative"])
+def test_a_skewed_column_in_another_unit_is_found(shape, factor, transform):
+    declared, (training, new) = recipe(transform=transform), samples(shape, 600, 300)
+
+    assert outside_model(trained(declared, training), rows(declared, new * factor))
+
+
+@pytest.mark.parametrize("factor", [1 / 100, 100])
+@pytest.mark.parametrize("shape", ["half zeros", "mostly zeros"])
+def test_zeros_do_not_hide_another_unit(shape, factor):
+    declared, (training, new) = recipe(), samples(shape, 2000, 500)
+
+    reason = outside_model(trained(declared, training), rows(declared, new * factor))["income"]
+
+    assert not reason.startswith("most values are 0 ")
+    assert "trained on about 0 to " in reason
+
+
+@pytest.mark.parametrize("transform", ["none", "signed_log"])
+@pytest.mark.parametrize("shape", SHAPES)
+def test_batches_in_the_same_unit_pass(shape, transform):
+    declared, (training, *batches) = recipe(transform=transform), samples(shape, 600, *[1, 10, 15, 30, 300] * 20)
+    known, large = trained(declared, training), batches[-1]
+    batches += [large * 1.5, large / 2, np.append(large, [1e9, 1e12])]
+
+    assert [found for batch in batches if (found := outside_model(known, rows(declared, batch)))] == []
+
+
+@pytest.mark.parametrize(
+    ("training", "new"),
+    [
+        pytest.param([0] * 995 + [1] * 5, [1] * 30, id="a rare flag"),
+        pytest.param(np.linspace(33, 35, 99), np.linspace(39, 40, 30), id="the latitude of another region"),
+        pytest.param(np.linspace(20, 72, 99), np.geomspace(1, 72, 300), id="the tenure of new customers"),
+    ],
+)
+def test_another_population_passes(training, new):
+    assert outside_model(trained(recipe(), training), rows(recipe(), new)) == {}
+
+
+def test_a_private_model_is_compared_only_with_its_range():
+    private = recipe(range=[0, 1000000]).model_copy(update={"privacy": object()})
+    known = model(recipe(), 500_000, 290_000).model_copy(update={"recipe": private})
+
+    assert outside_model(known, rows(private, np.linspace(100, 90_000, 200))) == {}
+
+
+def test_zeros_do_not_count_as_within_the_jobs_range():
+    declared = recipe(range=[0, 100])
+
+    assert outside_recipe(declared, rows(declared, [0.0] * 80 + THOUSANDS)) == {}
+    assert outside_recipe(declared, rows(declared, [0.0] * 80 + INCOMES)) == {
+        "income": "most values are 2000 to 9000, but the job expects 0 to 100"
+    }
+
+
+@pytest.mark.parametrize("transform", ["none", "signed_log"])
+@pytest.mark.parametrize("factor", [1 / 17.1, 17.1])
+def test_a_member_with_a_skewed_column_in_another_unit_is_named(factor, transform):
+    declared, (a, b, c, d) = recipe(transform=transform), samples("heavy tail", 600, 600, 600, 600)
+
+    (note,) = told(declared, a=a, b=b, c=c * factor, d=d)
+
+    assert " at c, about " in note
+    assert told(declared, a=a, b=b, c=c, d=d) == []
