@@ -58,13 +58,21 @@ CELLS: Final = Expansion(50_000_000, 200, "cells")
 # Excel
 SHEET_ROWS_MAX: Final = 1_048_576
 SHEET_COLUMNS_MAX: Final = 16_384
-SHEET_CELL_BYTES_MAX: Final = 1 << 20
+SHEET_CELL_CHARACTERS_MAX: Final = 1_000_000
 """Excel's own limit is 32,767 characters, which other programs don't enforce."""
+SHEETS_MAX: Final = 10_000
 MERGED_RANGES_MAX: Final = 100_000
 UNPACKED: Final = Expansion(256 << 20, 100, "bytes of decompressed data")
 """Also for the pages of a Parquet file that are in memory together, and for .zsav files."""
 SHARED_TEXT: Final = Expansion(128 << 20, 20, "bytes of shared strings")
-XML_TAGS: Final = Expansion(10_000_000, 10, "XML tags")
+XML_TAGS: Final = Expansion(10_000_000, 20, "XML tags")
+XML_TAG_BYTES_MAX: Final = 4 << 20
+
+# SPSS, Stata and SAS
+RECORD_BYTES_MAX: Final = 16 << 20
+"""pyreadstat's own limit for a text, a label table or any other part of a header."""
+SAV_TEXT_BYTES_MAX: Final = 255
+"""The format stores a longer text as several variables."""
 
 # Parquet
 PARQUET_VALUES: Final = Expansion(500_000_000, 2_000, "values")

@@ -7,8 +7,9 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv
 
+from node.base.file_limits import HEADER_BYTES_MAX, OversizedError, require_shape
 from node.tables.encoding import find_encoding, text_pieces
-from node.tables.errors import TableError
+from node.tables.errors import TableError, reporting_limits
 from node.tables.formulas import unescape_formula, unescape_formulas
 from node.tables.layout import (
     find_layout,
@@ -23,11 +24,11 @@ from node.tables.layout import (
 from node.tables.prefetch import prefetch
 from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, RawTable
 from node.tables.read_as import ReadAs
-from node.tables.records import OPEN_QUOTE, split_at_rows
+from node.tables.records import OPEN_QUOTE, rows_end, split_at_rows
 from node.tables.sources import TableSource
 
 HEAD_BYTES = 1 << 18
-"""How much of the file is searched for the separator and the header line."""
+"""How much of the file is searched for the separator and the header line, unless its rows are very long."""
 _SEPARATORS = {";": "semicolons", "\t": "tabs", "|": "vertical bars", " ": "spaces"}
 _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
@@ -36,11 +37,14 @@ _TRAILING_CHARACTERS = " \t\r\n\x1a"
 def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a delimited text file. Raises `TableError`."""
     encoding = read_as.encoding or find_encoding(source)
-    head, is_old_mac = _head(source, encoding)
+    with reporting_limits(source.name):
+        head, is_old_mac = _head(source, encoding)
     separator, skip_records = find_separator(head, source.name)
     separator = read_as.separator or separator
     require_quotes_at_separators(head, separator, source.name)
     records, ends = split_records(head, separator, source.name)
+    with reporting_limits(source.name):
+        require_shape(columns=max(map(len, records), default=0))
     layout = find_layout(records, source.name, skip_records, row_names=has_row_names(head, separator))
     if read_as.separator is None:
         require_separator_detected(layout.names, source.name)
@@ -75,13 +79,22 @@ def _format_notes(name: str, separator: str, encoding: str) -> list[str]:
 
 def _head(source: TableSource, encoding: str) -> tuple[str, bool]:
     """Return the text of the first rows, and whether lines end in a bare CR (classic Mac OS)."""
-    chunk, _ = next(text_pieces(source, encoding), (b"", 0))
-    is_old_mac = b"\n" not in chunk and b"\r" in chunk
-    if is_old_mac:
-        chunk = chunk.replace(b"\r", b"\n")
-    if len(chunk) > HEAD_BYTES:
-        chunk, _, _ = next(split_at_rows(iter([(chunk[:HEAD_BYTES], 0)]), source.name))
-    return chunk.decode(errors="replace"), is_old_mac
+    pieces = (piece for piece, _ in text_pieces(source, encoding))
+    text = next(pieces, b"")
+    is_old_mac = b"\n" not in text and b"\r" in text
+    size = HEAD_BYTES
+    while True:
+        while len(text) <= size and (piece := next(pieces, None)) is not None:
+            text += piece
+        head = text[:size].replace(b"\r", b"\n") if is_old_mac else text[:size]
+        end = rows_end(head) if len(text) > size else len(head)
+        # Read on if most of this is the beginning of a long row, which may be the header.
+        if len(text) <= size or 2 * end > size or size >= HEADER_BYTES_MAX:
+            break
+        size *= 2
+    if text and not end:
+        raise OversizedError(HEADER_BYTES_MAX, "bytes in the header row", "check its line breaks and quotes")
+    return head[:end].decode(errors="replace"), is_old_mac
 
 
 def _batches(

@@ -1,7 +1,20 @@
 """Table errors. Schema violations are returned as results, not raised."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from node.base.errors import ExplainedError
+from node.base.file_limits import OversizedError
 
 
 class TableError(ExplainedError):
     """The file cannot be read as a table, or converted as requested."""
+
+
+@contextmanager
+def reporting_limits(name: str) -> Iterator[None]:
+    """Turn an `OversizedError` into a `TableError` that names the file."""
+    try:
+        yield
+    except OversizedError as error:
+        raise TableError(f"{name} {error}") from error

@@ -41,7 +41,7 @@ def excel_cell(sheet: Any, value: Any) -> Any:
 
 
 def unescape_text(text: str) -> str:
-    """Restore the control characters that openpyxl leaves escaped."""
+    """Restore the control characters that XML cannot hold."""
     return _ESCAPED.sub(lambda match: chr(int(match[1], 16)), text)
 
 

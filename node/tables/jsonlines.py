@@ -4,25 +4,34 @@ import json
 from collections.abc import Iterator
 from typing import Any, BinaryIO
 
-from node.tables.errors import TableError
-from node.tables.raw import BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable, text_batch
+from node.base.config_files import require_shallow
+from node.base.file_limits import (
+    CELLS,
+    JSON_LINE_BYTES_MAX,
+    NESTING_MAX,
+    OversizedError,
+    nested_too_deeply,
+    require_shape,
+)
+from node.tables.errors import TableError, reporting_limits
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable, text_batch
 from node.tables.sources import TableSource
 
 SAMPLE_LINES = 1_000
 """The table's columns are the keys seen in this many leading lines."""
-LINE_BYTES_MAX = 4 << 20
 
 
 def read_json_lines(source: TableSource) -> RawTable:
     """Open a JSON Lines file. Raises `TableError`."""
     keys: dict[str, None] = {}
-    with source.open() as file:
-        for at, (_, line) in enumerate(_lines(source, file)):
+    with source.open() as file, reporting_limits(source.name):
+        for at, (_, line) in enumerate(_lines(file)):
             if at == SAMPLE_LINES:
                 break
             row = _json_row(line)
             if isinstance(row, dict) and _is_valid_unicode(line, dict.fromkeys(row)):
                 keys.update(dict.fromkeys(row))
+                require_shape(columns=len(keys))
     if not keys:
         raise TableError(f"{source.name} has no rows: each line must be a JSON object that maps column names to values")
     names = tuple(keys)
@@ -32,25 +41,37 @@ def read_json_lines(source: TableSource) -> RawTable:
         size = max(1, min(1 << 13, BATCH_CELLS // len(names)))
         rows: list[int] = []
         columns: list[list[str | None]] = [[] for _ in names]
-        with source.open() as file:
-            for number, line in _lines(source, file):
+        with source.open() as file, reporting_limits(source.name):
+            _require_dense(file, source.size_bytes, len(names))
+            line_bytes = 0
+            for number, line in _lines(file):
+                line_bytes += len(line)
                 if (row := _text_row(keys, line, number, broken)) is not None:
                     rows.append(number)
                     for name, column in zip(names, columns, strict=True):
                         column.append(row.get(name))
-                if len(rows) == size:
+                if len(rows) == size or line_bytes > BATCH_BYTES:
                     yield text_batch(names, rows, columns, broken, file.tell())
-                    rows, columns = [], [[] for _ in names]
+                    rows, columns, line_bytes = [], [[] for _ in names], 0
             yield text_batch(names, rows, columns, broken, source.size_bytes)
 
     return RawTable(names, batches)
 
 
-def _lines(source: TableSource, file: BinaryIO) -> Iterator[tuple[int, bytes]]:
+def _require_dense(file: BinaryIO, file_bytes: int, columns: int) -> None:
+    """Count the rows first if they can have too many cells: the line {} has one for each column."""
+    if columns * file_bytes // len("{}\n") > CELLS.limit(file_bytes):
+        for number, _ in _lines(file):
+            CELLS.require(number * columns, file_bytes)
+        file.seek(0)
+
+
+def _lines(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
     number = 0
-    while line := file.readline(LINE_BYTES_MAX + 1):
-        if len(line) > LINE_BYTES_MAX:
-            raise TableError(f"{source.name}, after row {number}: a line has more than {LINE_BYTES_MAX} bytes")
+    while line := file.readline(JSON_LINE_BYTES_MAX + 1):
+        if len(line) > JSON_LINE_BYTES_MAX:
+            advice = f"shorten row {number + 1}, and write each row on a line of its own"
+            raise OversizedError(JSON_LINE_BYTES_MAX, "bytes in a line", advice)
         if line.strip():
             number += 1
             yield number, line
@@ -58,9 +79,14 @@ def _lines(source: TableSource, file: BinaryIO) -> Iterator[tuple[int, bytes]]:
 
 def _json_row(line: bytes) -> Any:
     try:
-        return json.loads(line)
-    except (ValueError, RecursionError):
+        row = json.loads(line)
+    except ValueError:
         return None
+    except RecursionError:
+        raise nested_too_deeply() from None
+    if line.count(b"[") + line.count(b"{") > NESTING_MAX:
+        require_shallow(row)
+    return row
 
 
 def _is_valid_unicode(line: bytes, row: dict[str, Any]) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from node.base.file_limits import DIGITS_MAX
 from node.tables.errors import TableError
 from node.tables.normalization import BLANKS
 
@@ -104,6 +105,8 @@ def split_records(head: str, separator: str, file_name: str) -> tuple[list[list[
             read += len(line.encode())
             yield line
 
+    # The default of 131,072 characters applies to the whole process, so it is only ever raised.
+    csv.field_size_limit(max(csv.field_size_limit(), len(head)))
     try:
         for record in csv.reader(lines(), delimiter=separator):
             records.append([cell.strip(BLANKS) for cell in record])
@@ -231,7 +234,7 @@ def _resembles_rows(first: Sequence[str], below: Records) -> bool:
 
 def _are_years_or_sequence(cells: Sequence[str]) -> bool:
     """Whether these are years, or a sequence such as 0, 1, 2 or 400, 410, 420, 430, which are common column names."""
-    if not cells or not all(cell.isdecimal() for cell in cells):
+    if not cells or not all(cell.isdecimal() and len(cell) <= DIGITS_MAX for cell in cells):
         return not cells
     values = [int(cell) for cell in cells]
     steps = {after - before for before, after in pairwise(values)}

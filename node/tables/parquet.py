@@ -1,20 +1,34 @@
 """Reads Parquet files, normalizing each column to one Arrow type regardless of the writer."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import cache
+from itertools import groupby
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyarrow import parquet
 
-from node.tables.errors import TableError
-from node.tables.raw import BATCH_CELLS, Batch, RawTable
+from node.base.file_limits import (
+    PARQUET_FOOTER_BYTES_MAX,
+    ROW_BYTES_MAX,
+    TEXT,
+    OversizedError,
+    require_row_size,
+    require_shape,
+)
+from node.tables.errors import TableError, reporting_limits
+from node.tables.parquet_sizes import group_sizes
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable
 from node.tables.sources import TableSource
 from node.tables.typed import to_canonical_type
 
 _BUFFER_BYTES = 1 << 16
 """For each column."""
+_READ_BYTES = 64 << 20
+"""What one read may decode to, at worst."""
 _INDEX = "__index_level_0__"
 """What pandas calls an index without a name."""
 
@@ -22,19 +36,28 @@ _INDEX = "__index_level_0__"
 def read_parquet(source: TableSource) -> RawTable:
     """Open a Parquet file. Raises `TableError`."""
     with _opened(source) as table:
+        require_shape(columns=table.metadata.num_columns)
         names = tuple(table.schema_arrow.names)
     index = _INDEX if _INDEX in names else None
     notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
+    read_rows = cache(lambda part: _rows_per_read(source, part))
+
+    def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:
+        yield from _batches(source, part, read_rows(part))
 
     def select(part: tuple[str, ...]) -> RawTable:
-        return RawTable(part, lambda: _batches(source, part, is_part=True))
+        return RawTable(part, lambda: batches(part))
 
-    return RawTable(names, lambda: _batches(source, names), notes, index_column=index, select=select)
+    return RawTable(names, lambda: batches(None), notes, index_column=index, select=select)
 
 
 @contextmanager
-def _opened(source: TableSource) -> Iterator[Any]:
-    with source.open() as file:
+def _opened(source: TableSource, **options: Any) -> Iterator[Any]:
+    with source.open() as file, reporting_limits(source.name):
+        file.seek(max(0, source.size_bytes - 8))
+        end = file.read(8)
+        if end[4:] == b"PAR1" and PARQUET_FOOTER_BYTES_MAX < int.from_bytes(end[:4], "little") < source.size_bytes:
+            raise OversizedError(PARQUET_FOOTER_BYTES_MAX, "bytes of metadata", "write it with larger row groups")
         try:
             table = parquet.ParquetFile(
                 pa.PythonFile(file, mode="r"),
@@ -44,6 +67,7 @@ def _opened(source: TableSource) -> Iterator[Any]:
                 # Spark's timestamps: in nanoseconds, the default, years outside 1677 to 2262 overflow silently.
                 coerce_int96_timestamp_unit="us",
                 page_checksum_verification=True,
+                **options,
             )
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
             raise TableError(f"{source.name} is not a valid Parquet file: {_line(error)}") from error
@@ -51,28 +75,85 @@ def _opened(source: TableSource) -> Iterator[Any]:
             yield table
 
 
-def _batches(source: TableSource, names: tuple[str, ...], *, is_part: bool = False) -> Iterator[Batch]:
-    size = max(1, min(1 << 14, BATCH_CELLS // max(1, len(names))))
+def _rows_per_read(source: TableSource, part: tuple[str, ...] | None) -> list[int]:
+    """How many rows of each row group fit in memory. Enforces the limits before any row is used."""
+    with ExitStack() as stack:
+        table, file = stack.enter_context(_opened(source)), stack.enter_context(source.open())
+        wanted = set(table.schema_arrow.names if part is None else part)
+        leaves = [leaf for leaf, path in enumerate(table.reader.column_paths) if path[0] in wanted]
+        options = {"metadata": table.metadata, "read_dictionary": leaves, "arrow_extensions_enabled": False}
+        encoded = cache(lambda: stack.enter_context(_opened(source, **options)))
+        with _reporting_damage(source, lambda: 0):
+            sizes = group_sizes(file, source.size_bytes, table.metadata, leaves, encoded)
+    most = _batch_rows(len(wanted))
+    read_rows = [max(1, min(most, _READ_BYTES // max(1, size.row_bytes))) for size in sizes]
+    if sum(size.text_bytes for size in sizes) > TEXT.limit(source.size_bytes):
+        # The estimate may be far too high.
+        text_bytes = 0
+        with reporting_limits(source.name):
+            for batch in _batches(source, part, read_rows):
+                text_bytes += sum(
+                    cells.nbytes for cells in batch.cells.columns if not pa.types.is_primitive(cells.type)
+                )
+                TEXT.require(text_bytes, source.size_bytes)
+    return read_rows
+
+
+def _batch_rows(columns: int) -> int:
+    return max(1, min(1 << 14, BATCH_CELLS // max(1, columns)))
+
+
+def _batches(source: TableSource, part: tuple[str, ...] | None, read_rows: Sequence[int]) -> Iterator[Batch]:
+    """The columns in `part`, or all. `read_rows` is the result of `_rows_per_read`."""
     count = 0
-    with _opened(source) as table:
+    with _opened(source) as table, _reporting_damage(source, lambda: count):
         total = table.metadata.num_rows
-        try:
-            for cells in table.iter_batches(size, columns=names if is_part else None, use_threads=False):
-                # A name such as a.b also selects the field b of a struct a.
-                cells = cells.select(names) if is_part else cells
-                # pyarrow does not check that text is UTF-8.
-                cells.validate(full=True)
+        for size, groups in groupby(range(len(read_rows)), read_rows.__getitem__):
+            reads = table.iter_batches(size, list(groups), columns=part, use_threads=False)
+            for cells in _joined(_decoded(cells, part) for cells in reads):
                 rows = np.arange(count + 1, count + 1 + cells.num_rows, dtype=np.int64)
-                cells = pa.RecordBatch.from_arrays([to_canonical_type(column) for column in cells.columns], names=names)
                 count += cells.num_rows
                 yield Batch(rows, cells, (), source.size_bytes * count // max(1, total))
-        except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
-            # pyarrow reports a corrupt page as an OSError without an errno. One with an errno is a real I/O error.
-            if isinstance(error, OSError) and error.errno is not None:
-                raise
-            raise _damaged(source, count, _line(error)) from error
     if count != total:
         raise _damaged(source, count, f"its footer declares {total} rows")
+
+
+def _decoded(cells: Any, part: tuple[str, ...] | None) -> Any:
+    # A name such as a.b also selects the field b of a struct a.
+    cells = cells if part is None else cells.select(part)
+    # pyarrow does not check that text is UTF-8.
+    cells.validate(full=True)
+    columns = [to_canonical_type(column) for column in cells.columns]
+    cells = pa.RecordBatch.from_arrays(columns, names=cells.schema.names)
+    if cells.get_total_buffer_size() > ROW_BYTES_MAX:
+        texts = (column for column in columns if column.type in (pa.string(), pa.binary()))
+        lengths = (pc.binary_length(column).fill_null(0).to_numpy().astype(np.int64) for column in texts)
+        require_row_size(int(np.max(sum(lengths))))
+    return cells
+
+
+def _joined(reads: Iterable[Any]) -> Iterator[Any]:
+    """Join reads that turned out to be small."""
+    pending, rows, size_bytes = [], 0, 0
+    for cells in reads:
+        pending.append(cells)
+        rows, size_bytes = rows + cells.num_rows, size_bytes + cells.get_total_buffer_size()
+        if rows + cells.num_rows > _batch_rows(cells.num_columns) or size_bytes > BATCH_BYTES:
+            yield cells if len(pending) == 1 else pa.concat_batches(pending)
+            pending, rows, size_bytes = [], 0, 0
+    if pending:
+        yield pa.concat_batches(pending)
+
+
+@contextmanager
+def _reporting_damage(source: TableSource, row: Callable[[], int]) -> Iterator[None]:
+    try:
+        yield
+    except (pa.ArrowException, OSError, ValueError) as error:
+        # pyarrow reports a corrupt page as an OSError without an errno. One with an errno is a real I/O error.
+        if isinstance(error, OSError) and error.errno is not None:
+            raise
+        raise _damaged(source, row(), _line(error)) from error
 
 
 def _damaged(source: TableSource, row: int, reason: str) -> TableError:

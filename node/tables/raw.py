@@ -13,6 +13,8 @@ COLUMNS_MAX = 4_096
 BROKEN_MAX = 10_000
 """A file with more unreadable rows than this is rejected."""
 BATCH_CELLS = 1 << 19
+BATCH_BYTES = 16 << 20
+"""A batch ends early once it has this much text."""
 
 Numbers = np.ndarray[tuple[int], np.dtype[np.int64]]
 

@@ -3,11 +3,13 @@
 import re
 from collections.abc import Iterator
 
-from node.tables.errors import TableError
+import numpy as np
 
-ROW_BYTES_MAX = 64 << 20
+from node.base.file_limits import ROW_BYTES_MAX, OversizedError
+from node.tables.errors import reporting_limits
+
 OPEN_QUOTE = "an unclosed quote would swallow the rows below it: close the quote"
-_QUOTED = re.compile(rb'(?:\A|(?<=[^"\w]))"(?:[^"]|"")*+("|\Z)')
+_QUOTED = re.compile(rb'"(?<!["\w]")(?:[^"]++|"")*+("|\Z)')
 
 
 def split_at_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tuple[bytes, int, bool]]:
@@ -16,15 +18,19 @@ def split_at_rows(pieces: Iterator[tuple[bytes, int]], name: str) -> Iterator[tu
     `pieces` are (text, bytes read so far). The last piece may end without a line break. Raises `TableError`.
     """
     rest = b""
-    read = 0
+    read = searched = 0
     for piece, read in pieces:
         rest += piece
-        end = _last_end(rest)
-        if end:
+        # Search a long row again only when it has doubled.
+        if len(rest) < min(2 * searched, ROW_BYTES_MAX):
+            continue
+        if end := rows_end(rest):
             yield rest[:end], read, False
             rest = rest[end:]
         elif len(rest) > ROW_BYTES_MAX:
-            raise TableError(f"{name} has a row of more than {ROW_BYTES_MAX >> 20} MiB, or {OPEN_QUOTE}")
+            with reporting_limits(name):
+                raise OversizedError(ROW_BYTES_MAX, "bytes in a row", "shorten the row, or close its unclosed quote")
+        searched = 0 if end else len(rest)
     if rest:
         yield rest, read, _is_left_open(rest)
 
@@ -34,15 +40,14 @@ def _is_left_open(text: bytes) -> bool:
     return text.count(b'"') % 2 == 1 and any(match[1] == b"" for match in _QUOTED.finditer(text))
 
 
-def _last_end(text: bytes) -> int:
+def rows_end(text: bytes) -> int:
     """The position after the last line break that ends a row; 0 if there is none."""
     end = text.rfind(b"\n") + 1
-    quotes = text.count(b'"', 0, end)
-    # After an odd number of quotes, a line break is inside a cell: go back to the line in which that cell begins.
-    while end and quotes % 2:
-        before = text.rfind(b"\n", 0, end - 1) + 1
-        quotes -= text.count(b'"', before, end)
-        end = before
+    if text.count(b'"', 0, end) % 2:
+        # After an odd number of quotes, a line break is inside a cell: go back to the line in which that cell begins.
+        characters = np.frombuffer(text, np.uint8, end)
+        is_quoted = np.logical_xor.accumulate(characters == ord('"'))
+        end = ((characters == ord("\n")) & ~is_quoted).tobytes().rfind(1) + 1
     if end or b"\n" not in text:
         return end
     # A stray quote inside a cell, as in 5" pipe, makes every later count odd.

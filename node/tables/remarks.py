@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow.compute as pc
 
+from node.base.file_limits import DIGITS_MAX
 from node.tables.layout import is_number
 from node.tables.raw import Batch
 
@@ -60,7 +61,7 @@ def _is_sum(row: Mapping[str, Any], above: Sequence[Mapping[str, Any]]) -> bool:
 
 def _digits(value: Any) -> int:
     """The value of a whole number in any notation, without its sign; 0 for anything else."""
-    text = str(value).strip()
+    text = str(value).strip()[:DIGITS_MAX]
     return int(re.sub("[^0-9]", "", text)) if is_number(text) and not re.search("[.,][0-9]{1,2}$|[eE]", text) else 0
 
 

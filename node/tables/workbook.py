@@ -1,59 +1,64 @@
 """Reads one sheet of an Excel workbook: the one that the user named, or the first visible one with a table."""
 
-import datetime
-import warnings
-import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from itertools import islice
-from typing import Any
+from functools import cache
+from itertools import takewhile
 
-from openpyxl import load_workbook
-from openpyxl.utils.exceptions import InvalidFileException
+import numpy as np
+import pyarrow as pa
 
-from node.tables.errors import TableError
-from node.tables.excel import unescape_text
+from node.base.file_limits import CELLS, TEXT, require_row_size
+from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, find_layout
 from node.tables.normalization import BLANKS
-from node.tables.raw import BATCH_CELLS, Batch, BrokenRows, RawTable, text_batch
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable
 from node.tables.read_as import ReadAs
-from node.tables.sheetmarks import SheetMarks, find_marks
 from node.tables.sources import TableSource
-
-_BROKEN = (InvalidFileException, zipfile.BadZipFile, LookupError, ValueError, OSError, AttributeError, SyntaxError)
-"""What openpyxl raises for an unreadable file; `SyntaxError` comes from its XML parser."""
+from node.tables.xlsx.archive import MALFORMED, Archive
+from node.tables.xlsx.book import Book, Row, Sheet, read_book
+from node.tables.xlsx.marks import Merged, find_merged, with_merged
 
 
 def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a sheet of a workbook. Raises `TableError`."""
-    with _opened(source) as book:
-        sheet = _find_sheet(source, book, read_as.sheet)
-        has_other_sheets = len(book.worksheets) > 1
-        marks = find_marks(source, sheet)
-        records = _sample(sheet, marks)
-    name = sheet.title
-    width = max((at for record in records for at, text in enumerate(record, 1) if text), default=0)
-    layout = find_layout([(record + [""] * width)[:width] for record in records], source.name)
-    names = layout.names
+    measured: dict[str, tuple[int, int]] = {}
+    with _opened(source, measured) as archive:
+        book = read_book(archive)
+        sheet = _find_sheet(source, archive, book, read_as.sheet)
+        merged = find_merged(source.name, archive.pieces(sheet.part))
+        sample = _sample(source, book.rows(archive, sheet), merged)
+    width = max((column + 1 for _, cells in sample for column in cells), default=0)
+    records = [[""] * width] * SAMPLE_ROWS
+    for number, cells in sample:
+        records[number - 1] = [cells.get(column, "") for column in range(width)]
+    layout = find_layout(records, source.name)
+    size = max(1, min(1 << 13, BATCH_CELLS // width))
+
+    def rows() -> Iterator[Row]:
+        with _opened(source, measured) as archive:
+            filled = _filled(book.rows(archive, sheet), width)
+            complete = with_merged(filled, [each for each in merged if each.column < width])
+            for number, cells in _limited(complete, source.size_bytes, width, size):
+                if number > layout.first_row_index:
+                    yield number - layout.first_row_index, cells
+
+    @cache
+    def last_row() -> int:
+        """Also enforces the limits before the first batch is built, which takes much longer."""
+        return max((number for number, _ in rows()), default=0)
 
     def batches() -> Iterator[Batch]:
-        size = max(1, min(1 << 13, BATCH_CELLS // len(names)))
-        nothing_broken = BrokenRows(source.name)
-        with _opened(source) as book:
-            rows = islice(_texts(book[name], marks), layout.first_row_index, None)
-            first = 1
-            while chunk := list(islice(rows, size)):
-                padded = ((row + [None] * width)[:width] for row in chunk)
-                columns = [list(column) for column in zip(*padded, strict=True)]
-                numbers = list(range(first, first + len(chunk)))
-                first += len(chunk)
-                yield text_batch(names, numbers, columns, nothing_broken, 0)
+        if last_row():
+            yield from _batches(rows(), layout.names, size)
 
-    notes = [f"reading sheet {name!r}: use --read-as sheet=NAME to choose another"] if has_other_sheets else []
-    if any(merged.first > layout.header_index + 1 for merged in marks.merged):
+    notes = []
+    if len(book.sheets) > 1:
+        notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
+    if any(each.first > layout.header_index + 1 for each in merged):
         notes.append("the value of a merged cell is repeated in each row that it spans")
     return RawTable(
-        names,
+        layout.names,
         batches,
         (*notes, *layout.notes),
         is_hand_editable=True,
@@ -63,65 +68,103 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
 
 
 @contextmanager
-def _opened(source: TableSource) -> Iterator[Any]:
-    with source.open() as file, warnings.catch_warnings():
-        # openpyxl warns about styles and extensions that do not affect the cells.
-        warnings.simplefilter("ignore")
+def _opened(source: TableSource, measured: dict[str, tuple[int, int]]) -> Iterator[Archive]:
+    with source.open() as file, reporting_limits(source.name):
         try:
-            book = load_workbook(file, read_only=True, data_only=True)
-        except _BROKEN as error:
+            yield Archive(file, source.size_bytes, measured)
+        except (*MALFORMED, OSError) as error:
             raise TableError(
                 f"{source.name} is not a readable Excel workbook: save it again as .xlsx, or "
                 "unpack it if it is a ZIP file"
             ) from error
-        try:
-            for sheet in book.worksheets:
-                # Some programs write a wrong sheet size, which would hide cells.
-                sheet.reset_dimensions()
-            yield book
-        finally:
-            book.close()
 
 
-def _find_sheet(source: TableSource, book: Any, name: str | None) -> Any:
-    names = [sheet.title for sheet in book.worksheets]
+def _find_sheet(source: TableSource, archive: Archive, book: Book, name: str | None) -> Sheet:
+    names = [sheet.name for sheet in book.sheets]
     if not names or (name is not None and name not in names):
         raise TableError(f"{source.name} has no sheet {name or 'with cells'!r}; its sheets are: {', '.join(names)}")
     if name is not None:
-        return book[name]
-    visible = [sheet for sheet in book.worksheets if sheet.sheet_state == "visible"] or book.worksheets
+        return book.sheets[names.index(name)]
+    visible = [sheet for sheet in book.sheets if sheet.is_visible] or book.sheets
+    by_part = {sheet.part: sheet for sheet in visible}
+
+    @cache
+    def has_columns(part: str) -> bool:
+        return sum(len(cells) > 1 for _, cells in _sample(source, book.rows(archive, by_part[part]), ())) > 1
+
     # The first sheet may be a description of the others.
-    return next((sheet for sheet in visible if len(visible) == 1 or _has_columns(sheet)), visible[0])
+    return next((sheet for sheet in visible if len(visible) == 1 or has_columns(sheet.part)), visible[0])
 
 
-def _has_columns(sheet: Any) -> bool:
-    return sum(sum(map(bool, record)) > 1 for record in _sample(sheet, SheetMarks())) > 1
+def _sample(source: TableSource, rows: Iterable[Row], merged: Sequence[Merged]) -> list[Row]:
+    """The first rows, with trimmed cells and without blank ones."""
+    first = takewhile(lambda row: row[0] <= SAMPLE_ROWS, with_merged(rows, merged))
+    # Many cells may share one long text.
+    trimmed = cache(lambda text: text.strip(BLANKS))
+    return [
+        (number, {column: trimmed(text) for column, text in cells.items() if trimmed(text)})
+        for number, cells in _limited(first, source.size_bytes, 0, 0)
+    ]
 
 
-def _sample(sheet: Any, marks: SheetMarks) -> list[list[str]]:
-    return [[(text or "").strip(BLANKS) for text in row] for row in islice(_texts(sheet, marks), SAMPLE_ROWS)]
+def _filled(rows: Iterable[Row], width: int) -> Iterator[Row]:
+    """The rows with a value in the table's columns, and then the table's last row if that is empty.
+
+    Empty rows right below the last value belong to the table: in a single column, they are missing values. A cell that
+    is formatted further down doesn't extend it.
+    """
+    last_filled = end = 0
+    for number, cells in rows:
+        if cells and max(cells) >= width:
+            cells = {column: text for column, text in cells.items() if column < width}
+        if cells:
+            last_filled = end = number
+            yield number, cells
+        elif number == end + 1:
+            end = number
+    if end > last_filled:
+        yield end, {}
 
 
-def _texts(sheet: Any, marks: SheetMarks) -> Iterator[list[str | None]]:
-    """The rows as texts, as they would be in a CSV file."""
-    filled = marks.filler()
-    for number, row in enumerate(sheet.iter_rows(values_only=True), 1):
-        yield filled(number, [_text(value) for value in row])
+def _limited(rows: Iterable[Row], file_bytes: int, width: int, size: int) -> Iterator[Row]:
+    """Raises `OversizedError`. A run of empty rows counts as at most `size` rows, because it takes only one batch."""
+    cells_max, text_max = CELLS.limit(file_bytes), TEXT.limit(file_bytes)
+    previous = cell_count = characters = 0
+    for number, cells in rows:
+        require_row_size(row_characters := sum(map(len, cells.values())))
+        cell_count += width * min(number - previous, size)
+        characters += row_characters
+        if cell_count > cells_max or characters > text_max:
+            CELLS.require(cell_count, file_bytes)
+            TEXT.require(characters, file_bytes)
+        previous = number
+        yield number, cells
 
 
-def _text(value: Any) -> str | None:
-    match value:
-        case None | "":
-            return None
-        case str():
-            return unescape_text(value)
-        case bool():
-            return "true" if value else "false"
-        case datetime.datetime() if value.time() == datetime.time():
-            return value.date().isoformat()
-        case datetime.datetime():
-            return value.isoformat(" ")
-        case datetime.date() | datetime.time():
-            return value.isoformat()
-        case _:
-            return str(value)
+def _batches(rows: Iterable[Row], names: tuple[str, ...], size: int) -> Iterator[Batch]:
+    """Batches of at most `size` rows, or of any number of empty rows."""
+    chunk: list[Row] = []
+    done = characters = 0
+    for number, cells in rows:
+        if chunk and (number > done + size or characters > BATCH_BYTES):
+            yield _batch(names, done, chunk[-1][0], chunk)
+            done, chunk, characters = chunk[-1][0], [], 0
+        if number > done + size:
+            yield _batch(names, done, number - 1, [])
+            done = number - 1
+        chunk.append((number, cells))
+        characters += sum(map(len, cells.values()))
+    if chunk:
+        yield _batch(names, done, chunk[-1][0], chunk)
+
+
+def _batch(names: tuple[str, ...], done: int, last: int, rows: Sequence[Row]) -> Batch:
+    """The rows after `done` up to `last`. Those that are not in `rows` are empty."""
+    columns = [pa.nulls(last - done, pa.string())] * len(names)
+    if rows:
+        texts: list[list[str | None]] = [[None] * (last - done) for _ in names]
+        for number, cells in rows:
+            for column, text in cells.items():
+                texts[column][number - done - 1] = text or None
+        columns = [pa.array(column, pa.string()) for column in texts]
+    return Batch(np.arange(done + 1, last + 1, dtype=np.int64), pa.RecordBatch.from_arrays(columns, names=names), (), 0)

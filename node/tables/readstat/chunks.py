@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import BinaryIO
 
+from node.base.file_limits import RECORD_BYTES_MAX, SAV_TEXT_BYTES_MAX, UNPACKED, OversizedError, require_shape
+
 _READ_BYTES = 1 << 20
 _SAV_HEADER_BYTES = 176
 _SAV_PADDING, _SAV_END, _SAV_LITERAL = 0, 252, 253
@@ -48,11 +50,11 @@ def by_offset(file: BinaryIO, rows: int, chunk_rows: int) -> Iterator[Chunk]:
 
 def sav_chunks(file: BinaryIO, data_start: int, chunk_rows: int) -> Iterator[Chunk]:
     """Chunks of an SPSS file, as described in the PSPP Developers Guide, "System File Format"."""
+    width = sav_width(file)
     file.seek(0)
     header = bytearray(file.read(data_start))
     order = "<" if header[64] else ">"
     (compression,) = struct.unpack_from(f"{order}i", header, 72)
-    width = _sav_width(header, order)
     if compression:
         pieces = _inflated(file, order) if compression == 2 else iter(lambda: file.read(_READ_BYTES), b"")
         parts = _split_bytecode(pieces, width * chunk_rows)
@@ -75,17 +77,40 @@ def sav_chunks(file: BinaryIO, data_start: int, chunk_rows: int) -> Iterator[Chu
             return
 
 
-def _sav_width(header: bytearray, order: str) -> int:
-    """The number of 8-byte cells in a row. Each has a variable record; the header's own count is unreliable."""
-    position, width = _SAV_HEADER_BYTES, 0
-    while struct.unpack_from(f"{order}i", header, position) == (2,):
-        width += 1
-        has_label, missing_values = struct.unpack_from(f"{order}ii", header, position + 8)
-        position += 32
-        if has_label:
-            position += 4 + -(-struct.unpack_from(f"{order}I", header, position)[0] // 4) * 4
-        position += 8 * abs(missing_values)
+def sav_width(file: BinaryIO) -> int:
+    """The number of 8-byte cells in a row. Each has a variable record; the header's own count is unreliable.
+
+    Raises `OversizedError` for a record that would crash pyreadstat.
+    """
+    file.seek(0)
+    order = "<" if file.read(_SAV_HEADER_BYTES)[64] else ">"
+    width = variables = 0
+    while (record := file.read(32))[:4] == struct.pack(f"{order}i", 2):
+        text_bytes, has_label, missing_values = struct.unpack_from(f"{order}iii", record, 4)
+        if text_bytes > SAV_TEXT_BYTES_MAX:
+            raise OversizedError(SAV_TEXT_BYTES_MAX, "bytes in a variable record's width", "export it again")
+        # A negative width continues the text before it.
+        width, variables = width + 1, variables + (text_bytes >= 0)
+        require_shape(columns=variables)
+        label_bytes = -(-struct.unpack(f"{order}I", file.read(4))[0] // 4) * 4 if has_label else 0
+        file.seek(file.tell() + label_bytes + 8 * abs(missing_values))
     return max(1, width)
+
+
+def sav_rows_min(file: BinaryIO, data_start: int, size_bytes: int) -> int:
+    """A lower bound on the rows of a .zsav file, whose header may not count them. Raises `OversizedError`."""
+    file.seek(0)
+    header = file.read(_SAV_HEADER_BYTES)
+    order = "<" if header[64] else ">"
+    if struct.unpack_from(f"{order}i", header, 72) != (2,):
+        return 0
+    file.seek(data_start)
+    inflated_bytes = cells = 0
+    for piece in _inflated(file, order):
+        UNPACKED.require(inflated_bytes := inflated_bytes + len(piece), size_bytes)
+        # Any byte is padding, a part of a literal, or a cell's code.
+        cells += len(piece) - piece.count(_SAV_PADDING) - 8 * piece.count(_SAV_LITERAL)
+    return max(0, cells) // sav_width(file)
 
 
 def _inflated(file: BinaryIO, order: str) -> Iterator[bytes]:
@@ -107,6 +132,9 @@ def _split_bytecode(pieces: Iterator[bytes], cells_max: int) -> Iterator[tuple[b
     """Yield (bytecode, its number of cells). All but the last have `cells_max` cells."""
     data, position, cells = bytearray(), 0, 0
     for piece in pieces:
+        # A cell takes at most 16 bytes, unless there are groups with nothing but padding.
+        if position > 16 * cells + RECORD_BYTES_MAX:
+            raise OversizedError(RECORD_BYTES_MAX, "bytes of padding", "export it again")
         data += piece
         while position + 8 <= len(data):
             codes = data[position : position + 8]

@@ -40,6 +40,8 @@ class Column:
     is_rounded: bool = False
     """Whether some values are too large for their storage type to tell neighbouring integers apart."""
     used_labels: dict[float | str, str] = field(default_factory=dict)
+    label_characters: int = 0
+    """The length of all cells' labels together."""
     unlabelled: set[float | str] = field(default_factory=set)
     """Some values without a label, if the variable has labels."""
     is_labelled: bool = False
@@ -85,9 +87,11 @@ class Column:
             is_whole = pc.and_(pc.equal(values, pc.floor(values)), pc.less_equal(pc.abs(values), _EXACT_INTEGER_MAX))
             self.is_whole = pc.all(is_whole).as_py()
         if labels := self.variable.value_labels:
-            distinct = pc.unique(values)
+            distinct, counts = pc.value_counts(values).flatten()
             has_label = pc.is_in(distinct, pa.array(list(labels), values.type))
-            self.used_labels |= {code: labels[code] for code in distinct.filter(has_label).to_pylist()}
+            used = dict(zip(distinct.filter(has_label).to_pylist(), counts.filter(has_label).to_pylist(), strict=True))
+            self.used_labels |= {code: labels[code] for code in used}
+            self.label_characters += sum(len(labels[code]) * count for code, count in used.items())
             others = distinct.filter(pc.invert(has_label))
             self.unlabelled.update(others[: max(0, _UNLABELLED_MAX - len(self.unlabelled))].to_pylist())
 

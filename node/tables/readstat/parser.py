@@ -3,7 +3,7 @@
 import codecs
 import io
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, BinaryIO
@@ -11,10 +11,21 @@ from typing import Any, BinaryIO
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.file_limits import CELLS, RECORD_BYTES_MAX, OversizedError, require_row_size, require_shape
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.encoding import ENCODING_ADVICE, decode_undeclared
-from node.tables.errors import TableError
-from node.tables.readstat.chunks import Chunk, UnsupportedFileError, by_offset, sas_chunks, sav_chunks, xpt_chunks
+from node.tables.errors import TableError, reporting_limits
+from node.tables.readstat.chunks import (
+    Chunk,
+    UnsupportedFileError,
+    by_offset,
+    sas_chunks,
+    sav_chunks,
+    sav_rows_min,
+    sav_width,
+    xpt_chunks,
+)
+from node.tables.readstat.stata import dta_chunks, read_layout
 from node.tables.sources import TableSource
 
 CHUNK_CELLS = 1 << 20
@@ -26,6 +37,7 @@ _XPT_COLUMNS_MAX = 128
 """For each call: pyreadstat allocates 100,000 rows for every column of a transport file."""
 _STRL_BYTES = 256
 """The assumed length of a Stata text of unlimited length."""
+_ALLOCATION_REFUSED = "Unable to allocate memory"
 _DTA_TAGS = b"<stata_dta>", b"</stata_dta>"
 
 
@@ -59,6 +71,9 @@ class StatisticalFile:
         self._function = getattr(pyreadstat, _FUNCTIONS[source.kind])
         self._errors = (pyreadstat.ReadstatError, pyreadstat.PyreadstatError)
         with source.open() as file, self._reporting_damage():
+            self._layout = read_layout(file, source.size_bytes) if source.kind == "dta" else None
+            if source.kind == "sav":
+                sav_width(file)
             self._encoding = encoding or self._declared_encoding(file)
             self._metadata = metadata = self._call(file, metadataonly=True, encoding=_BYTES)[1]
             self._data_start = file.tell()
@@ -66,6 +81,7 @@ class StatisticalFile:
                 raise ValueError("it has no variables")
             if source.kind in ("dta", "sas7bdat") and metadata.number_rows is None:
                 raise ValueError("its row count is invalid")
+            self._require_shape(metadata.number_rows or 0)
             if source.kind == "dta":
                 _require_end_tag(file)
         self.variables = tuple(map(self._variable, metadata.column_names))
@@ -75,21 +91,30 @@ class StatisticalFile:
         count, declared = 0, self._metadata.number_rows
         with self._source.open() as file, self._reporting_damage():
             for chunk in self._split(file):
+                self._require_shape(count := count + chunk.rows)
                 yield self._parse(chunk)
-                count += chunk.rows
             if declared is not None and count != declared:
                 raise ValueError(f"it has {count:,} of its {declared:,} rows")
 
-    def _split(self, file: BinaryIO) -> Iterator[Chunk]:
+    def _require_shape(self, rows: int) -> None:
+        columns = len(self._metadata.column_names)
+        require_shape(columns=columns, rows=rows)
+        CELLS.require(rows * columns, self._source.size_bytes)
+
+    def _split(self, file: BinaryIO) -> Iterable[Chunk]:
         widths = self._metadata.variable_storage_width.values()
+        require_row_size(sum(widths))
         chunk_rows = max(1, 8 * CHUNK_CELLS // sum(max(8, width or _STRL_BYTES) for width in widths))
         match self._source.kind:
             case "sav":
+                self._require_shape(sav_rows_min(file, self._data_start, self._source.size_bytes))
                 return sav_chunks(file, self._data_start, chunk_rows)
             case "xpt":
                 return xpt_chunks(file, self._data_start, self._source.size_bytes, chunk_rows, max(1, sum(widths)))
             case "sas7bdat":
                 return sas_chunks(file, self._metadata.number_rows, chunk_rows)
+            case _ if self._layout is not None:
+                return dta_chunks(file, self._layout, self._source.size_bytes, chunk_rows)
             case _:
                 return by_offset(file, self._metadata.number_rows, chunk_rows)
 
@@ -156,6 +181,11 @@ class StatisticalFile:
         reader = _Reader(file)
         try:
             values, metadata = self._function(reader, output_format="dict", disable_datetime_conversion=True, **options)
+        except self._errors as error:
+            if str(error) != _ALLOCATION_REFUSED:
+                raise
+            advice = "export it again, without its longest texts"
+            raise OversizedError(RECORD_BYTES_MAX, "bytes in a text or a part of the header", advice) from error
         finally:
             if reader.error is not None:
                 raise reader.error
@@ -165,7 +195,8 @@ class StatisticalFile:
     def _reporting_damage(self) -> Iterator[None]:
         source = self._source
         try:
-            yield
+            with reporting_limits(source.name):
+                yield
         except UnsupportedFileError as error:
             raise TableError(f"{source.name} {error}") from error
         except UnicodeError as error:

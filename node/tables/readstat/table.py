@@ -6,9 +6,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from node.base.file_limits import TEXT, require_row_size
 from node.tables.column_hints import resolve_hints
+from node.tables.errors import reporting_limits
 from node.tables.matching import match_names
-from node.tables.raw import BATCH_CELLS, Batch, RawTable, listed
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, listed
 from node.tables.read_as import ReadAs
 from node.tables.readstat.columns import Column
 from node.tables.readstat.dates import date_format, is_ignored
@@ -44,14 +46,20 @@ def read_statistical_file(
     for name, column in zip(names, columns, strict=True):
         if not read_as.codes:
             column.choose_labels(texts.get(expected.get(name, name), ()), is_number=expected.get(name) in numbers)
+    # A label is stored once, but copied into every cell.
+    labelled = [column for column in columns if column.is_labelled]
+    label_characters = sum(max(map(len, column.used_labels.values()), default=0) for column in labelled)
+    with reporting_limits(source.name):
+        require_row_size(label_characters)
+        TEXT.require(sum(column.label_characters for column in labelled), source.size_bytes)
 
     def batches() -> Iterator[Batch]:
         size, done = max(1, min(1 << 14, BATCH_CELLS // len(names))), 0
+        size = max(1, min(size, BATCH_BYTES // max(1, label_characters)))
         for chunk in chunks():
-            converted = [column.converted(values) for column, values in zip(columns, chunk, strict=True)]
-            whole = pa.RecordBatch.from_arrays(converted, names=names)
-            for start in range(0, len(whole), size):
-                cells = whole.slice(start, size)
+            for start in range(0, len(chunk[0]), size):
+                parts = zip(columns, (values.slice(start, size) for values in chunk), strict=True)
+                cells = pa.RecordBatch.from_arrays([column.converted(part) for column, part in parts], names=names)
                 rows = np.arange(done + 1, done + 1 + len(cells), dtype=np.int64)
                 done += len(cells)
                 yield Batch(rows, cells, (), source.size_bytes * done // count)

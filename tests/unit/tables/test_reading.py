@@ -7,8 +7,9 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
+from node.base.file_limits import JSON_LINE_BYTES_MAX
 from node.tables import TableError, file_source, open_rows, open_writer
-from node.tables.jsonlines import LINE_BYTES_MAX, SAMPLE_LINES
+from node.tables.jsonlines import SAMPLE_LINES
 from node.tables.raw import BROKEN_MAX
 
 
@@ -122,8 +123,8 @@ def test_a_name_that_comes_late_is_told(tmp_path: Path) -> None:
 
 def test_a_line_without_end_is_not_held_in_memory(tmp_path: Path) -> None:
     path = tmp_path / "a.jsonl"
-    path.write_text(json.dumps({"a": "x" * LINE_BYTES_MAX}) + "\n")
-    with pytest.raises(TableError, match="a line has more than"):
+    path.write_text(json.dumps({"a": "x" * JSON_LINE_BYTES_MAX}) + "\n")
+    with pytest.raises(TableError, match="exceeds the limit of 4 MiB in a line: shorten row 1"):
         read(path)
 
 

@@ -1,0 +1,184 @@
+"""Reads a workbook's sheets, shared strings and date styles, and turns its cells into text.
+
+Everything raises `OversizedError`, and one of `archive.MALFORMED`.
+"""
+
+import datetime
+import posixpath
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
+from openpyxl.utils.cell import column_index_from_string
+from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601
+from openpyxl.xml.constants import ARC_CONTENT_TYPES, ARC_STYLE, ARC_WORKBOOK, SHARED_STRINGS, XLSM, XLSX, XLTM, XLTX
+
+from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
+from node.tables.excel import unescape_text
+from node.tables.xlsx.archive import Archive, require_cell_size
+
+_FORMAT_CHARACTERS_MAX: Final = 255
+"""Excel's limit for a number format."""
+
+Row = tuple[int, dict[int, str]]
+"""(the row's number from 1, the text of each cell that has a value, by column from 0)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sheet:
+    """A sheet with cells."""
+
+    name: str
+    part: str
+    is_visible: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Book:
+    """What the sheets have in common."""
+
+    sheets: Sequence[Sheet]
+    strings: Sequence[str]
+    epoch: datetime.datetime
+    is_duration: Mapping[int, bool]
+    """Has the index of each style that shows numbers as dates, times or durations."""
+
+    def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
+        """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
+        cells: dict[int, str] = {}
+        number, column, value, inline = 0, 0, "", ""
+        for parent, name, attributes, text in archive.elements(sheet.part):
+            if name == "v":
+                value = text
+            elif name == "c":
+                column = _column_number(attributes.get("r"), column)
+                if attributes.get("t") == "inlineStr":
+                    value = inline
+                if value and (cell := self._text(value, attributes)):
+                    cells[column - 1] = cell
+                value = inline = ""
+            elif name == "t" and parent in ("is", "r"):
+                require_cell_size(inline := inline + text)
+            elif name == "row":
+                number = _row_number(attributes.get("r"), number)
+                yield number, cells
+                cells, column = {}, 0
+            elif name == "sheetData":
+                return
+
+    def _text(self, value: str, attributes: Mapping[str, str]) -> str:
+        match attributes.get("t", "n"):
+            case "n":
+                number = float(value) if "." in value or "E" in value or "e" in value else int(value)
+                is_duration = self.is_duration.get(int(attributes.get("s") or 0))
+                if is_duration is None:
+                    return str(number)
+                try:
+                    return _time_text(from_excel(number, self.epoch, timedelta=is_duration))
+                except (OverflowError, ValueError):
+                    return "#VALUE!"
+            case "s":
+                return self.strings[int(value)]
+            case "b":
+                return "true" if int(value) else "false"
+            case "d":
+                return _time_text(from_ISO8601(value))
+            case _:
+                return unescape_text(value)
+
+
+def read_book(archive: Archive) -> Book:
+    """Read everything but the sheets' cells."""
+    parts = {
+        attributes["ContentType"]: attributes["PartName"].removeprefix("/")
+        for _, name, attributes, _ in archive.elements(ARC_CONTENT_TYPES)
+        if name == "Override"
+    }
+    main = next((parts[kind] for kind in (XLTM, XLTX, XLSM, XLSX) if kind in parts), ARC_WORKBOOK)
+    targets = _targets(archive, main)
+    sheets, epoch = [], WINDOWS_EPOCH
+    for parent, name, attributes, _ in archive.elements(main):
+        if (parent, name) == ("workbook", "workbookPr") and attributes.get("date1904") in ("1", "true"):
+            epoch = MAC_EPOCH
+        elif (parent, name) == ("sheets", "sheet"):
+            link = next((value for key, value in attributes.items() if key.endswith(":id")), "")
+            if link and targets[link] in archive.parts:
+                sheets.append(Sheet(attributes["name"], targets[link], attributes.get("state", "visible") == "visible"))
+            if len(sheets) > SHEETS_MAX:
+                raise OversizedError(SHEETS_MAX, "sheets", "copy the table to a workbook of its own")
+    strings = list(_strings(archive, parts[SHARED_STRINGS])) if SHARED_STRINGS in parts else []
+    return Book(sheets, strings, epoch, _time_styles(archive) if ARC_STYLE in archive.parts else {})
+
+
+def require_in_sheet(*, row: int = 1, column: int = 1) -> None:
+    """Raise `OversizedError` for a position, counted from 1, that Excel cannot show."""
+    if row > SHEET_ROWS_MAX:
+        raise OversizedError(SHEET_ROWS_MAX, "rows in a sheet", "export the table as CSV or Parquet")
+    if column > SHEET_COLUMNS_MAX:
+        raise OversizedError(SHEET_COLUMNS_MAX, "columns in a sheet", "export the table as CSV or Parquet")
+
+
+def _targets(archive: Archive, main: str) -> dict[str, str]:
+    """The part that each of the workbook's relationships names; empty for a chart."""
+    folder, file = posixpath.split(main)
+    targets = {}
+    for _, name, attributes, _ in archive.elements(posixpath.join(folder, "_rels", f"{file}.rels")):
+        if name == "Relationship":
+            part = posixpath.normpath(posixpath.join(folder, attributes["Target"])).removeprefix("/")
+            targets[attributes["Id"]] = "" if "chartsheet" in attributes["Type"] else part
+    return targets
+
+
+def _strings(archive: Archive, part: str) -> Iterator[str]:
+    archive.admit(part, SHARED_TEXT)
+    string = ""
+    for parent, name, _, text in archive.elements(part):
+        # Text in other parents is a phonetic guide.
+        if name == "t" and parent in ("si", "r"):
+            require_cell_size(string := string + text)
+        elif name == "si":
+            yield unescape_text(string)
+            string = ""
+
+
+def _time_styles(archive: Archive) -> dict[int, bool]:
+    formats, styles = dict(BUILTIN_FORMATS), []
+    for parent, name, attributes, _ in archive.elements(ARC_STYLE):
+        if (parent, name) == ("numFmts", "numFmt"):
+            formats[int(attributes["numFmtId"])] = attributes["formatCode"][:_FORMAT_CHARACTERS_MAX]
+        elif (parent, name) == ("cellXfs", "xf"):
+            styles.append(int(attributes.get("numFmtId", 0)))
+    times = {key: is_timedelta_format(code) for key, code in formats.items() if is_date_format(code)}
+    return {index: times[key] for index, key in enumerate(styles) if key in times}
+
+
+def _row_number(reference: str | None, previous: int) -> int:
+    # Some programs write 1.0.
+    number = previous + 1 if reference is None else int(min(float(reference), SHEET_ROWS_MAX + 1))
+    require_in_sheet(row=number)
+    if number <= previous:
+        raise ValueError("the rows are not in order")
+    return number
+
+
+def _column_number(reference: str | None, previous: int) -> int:
+    letters = reference.rstrip("0123456789") if reference else ""
+    if len(letters) > len("XFD") and letters.isalpha():
+        require_in_sheet(column=SHEET_COLUMNS_MAX + 1)
+    number = column_index_from_string(letters) if letters else previous + 1
+    if number > SHEET_COLUMNS_MAX:
+        require_in_sheet(column=number)
+    return number
+
+
+def _time_text(value: Any) -> str:
+    match value:
+        case datetime.datetime() if value.time() == datetime.time():
+            return value.date().isoformat()
+        case datetime.datetime():
+            return value.isoformat(" ")
+        case datetime.date() | datetime.time():
+            return value.isoformat()
+        case _:
+            return str(value)
