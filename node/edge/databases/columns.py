@@ -104,4 +104,5 @@ class Result:
     columns: list[ResultColumn]
     batches: Iterator[list[Any]]
     """An Arrow array for each column. Raises `DatabaseError`."""
-    notes: tuple[str, ...] = ()
+    notes: list[str] = field(default_factory=list)
+    """Complete after the last batch."""

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     # Imported lazily: SQLAlchemy is an extra.
     from sqlalchemy import URL, Connection, Engine
 
+MYSQL_DIALECTS = ("mysql", "mariadb")
 _POSTGRESQL_DEFAULTS = {"connect_timeout": "10", "keepalives_idle": "60", "application_name": "lepton"}
 """The URL can override these. Keepalives notice a server that has vanished, and keep firewalls from closing a
 connection during a long query."""
@@ -93,7 +94,9 @@ def query_failure(database: Database, reason: str, *, is_lost: bool = False, lin
 def driver_message(error: BaseException) -> str:
     """The first line of a driver's error, without the statement that SQLAlchemy appends."""
     cause = getattr(error, "orig", None) or error
-    return next(iter(str(cause).strip().splitlines()), type(cause).__name__)
+    # PyMySQL's arguments are a code and the message.
+    message = str(cause.args[1] if type(cause).__module__ == "pymysql.err" and cause.args[1:] else cause)
+    return next(iter(message.strip().splitlines()), type(cause).__name__)
 
 
 def sqlite_file(url: str, folder: Path) -> Path | None:
@@ -104,7 +107,8 @@ def sqlite_file(url: str, folder: Path) -> Path | None:
 
 def _engine(database: Database) -> "Engine":
     is_postgresql = database.url.startswith("postgres")
-    install = f"pip install '.[{'postgresql' if is_postgresql else 'sql'}]'"
+    is_mysql = database.url.startswith(MYSQL_DIALECTS)
+    install = f"pip install '.[{'postgresql' if is_postgresql else 'sql'}]'{' PyMySQL' if is_mysql else ''}"
     try:
         from sqlalchemy import NullPool, create_engine, exc
     except ImportError:
@@ -113,13 +117,19 @@ def _engine(database: Database) -> "Engine":
         if (file := sqlite_file(database.url, database.folder)) is not None:
             return create_engine("sqlite://", poolclass=NullPool, creator=lambda: _open_sqlite(database, file))
         url = _parse_url(database)
+        if url.get_backend_name() in MYSQL_DIALECTS:
+            # Always PyMySQL: `mysql.run_query` reads its packets.
+            url = url.set(drivername=f"{url.get_backend_name()}+pymysql").difference_update_query(["use_unicode"])
+            if url.query.get("charset", "utf8mb4") != "utf8mb4":
+                # The server would send ? for the characters that another character set lacks.
+                url = url.difference_update_query(["charset", "collation"])
         if url.get_backend_name() not in ("postgres", "postgresql"):
             return create_engine(url, poolclass=NullPool)
         # Always psycopg: it can stream with COPY, and send a query so that the server accepts only one statement.
         options = {**_POSTGRESQL_DEFAULTS, **url.query, "client_encoding": "utf8"}
         return create_engine(url.set(drivername="postgresql+psycopg", query=options), poolclass=NullPool)
     except ImportError as error:
-        advice = install if is_postgresql else "see the table in docs/databases.md"
+        advice = install if is_postgresql or is_mysql else "see the table in docs/databases.md"
         reason = driver_message(error)
         raise DatabaseError(f"source {database.name} needs a driver ({reason}); to install it: {advice}") from None
     except exc.NoSuchModuleError:

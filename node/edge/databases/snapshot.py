@@ -15,7 +15,7 @@ import pyarrow as pa
 from pyarrow import parquet
 
 from node.edge.databases.columns import Result
-from node.edge.databases.connection import Cancellation, Database, connect
+from node.edge.databases.connection import MYSQL_DIALECTS, Cancellation, Database, connect
 from node.edge.databases.errors import DatabaseError
 from node.edge.databases.scratch import ScratchFile
 from node.edge.databases.statement import check_names, single_statement
@@ -74,6 +74,10 @@ def _run_query(
     database: Database, connection: Any, query: str, cancellation: Cancellation
 ) -> AbstractContextManager[Result]:
     # Imported here, once `connect` has reported a missing extra.
+    if connection.dialect.name in MYSQL_DIALECTS:
+        from node.edge.databases import mysql
+
+        return mysql.run_query(database, connection.connection.driver_connection, query, cancellation)
     statement = single_statement(query, connection.dialect.name)
     cancellation.check()
     if connection.dialect.name == "postgresql" and connection.dialect.driver == "psycopg":

@@ -1,12 +1,13 @@
 """Reads query files, and checks that they have one SELECT statement whose columns are named.
 
-These checks give clear errors. What keeps a query from writing is the read-only transaction.
+These checks give clear errors. What keeps a query from writing is the read-only transaction, and in MySQL the
+server's description of the prepared statement.
 """
 
 import codecs
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from node.edge.databases.errors import DatabaseError
@@ -14,15 +15,22 @@ from node.edge.databases.errors import DatabaseError
 QUERY_BYTES_MAX = 4 << 20
 _FIRST_WORDS = ("select", "with", "values", "table", "(")
 _STANDARD = r"""'[^']*'|(?:"[^"]*")+|"""
-_MYSQL = r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`[^`]*`|(?P<comment>\#[^\n]*)|"""
 _QUOTED = {
     "postgresql": _STANDARD + r"[eE]'(?:[^'\\]|\\.|'')*'|(?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag)|",
     "sqlite": _STANDARD + r"`[^`]*`|\[[^\]]*\]|",
     "mssql": _STANDARD + r"\[(?:[^\]]|\]\])*\]|",
-    "mysql": _MYSQL,
-    "mariadb": _MYSQL,
 }
 """Each dialect's strings and quoted names, in which a semicolon ends nothing."""
+_LINE_COMMENT = r"(?P<comment>--[^\r\n]*)|"
+_MYSQL_LINE_COMMENT = r"(?P<comment>(?:\#|--(?![^\x00-\x20\x7f]))[^\n]*)|"
+"""Two dashes start a comment only before a space or a control character, and only a line feed ends it."""
+_MYSQL_SIDE_EFFECTS = {
+    ("into",): "INTO, which writes the rows to a file or variables on the server",
+    ("for", "update"): "FOR UPDATE, which locks rows",
+    ("for", "share"): "FOR SHARE, which locks rows",
+    ("lock", "in"): "LOCK IN SHARE MODE, which locks rows",
+    ("get_lock", "("): "GET_LOCK, which can block other sessions",
+}
 _NESTS_COMMENTS = ("postgresql", "mssql")
 _COMMENT_MARK = re.compile(r"/\*|\*/")
 
@@ -45,11 +53,14 @@ def read_query_file(path: Path) -> str:
         raise DatabaseError(f"{path} is not UTF-8 or UTF-16 text: save it as UTF-8") from None
 
 
-def single_statement(query: str, dialect: str) -> str:
-    """The query without its final semicolon and the comments after it. Raises `DatabaseError`."""
+def single_statement(query: str, dialect: str, sql_mode: Collection[str] = ()) -> str:
+    """The query without its final semicolon and the comments after it. Raises `DatabaseError`.
+
+    `sql_mode` is that of a MySQL session, where it decides what ends a string.
+    """
     if "\0" in query:
         raise DatabaseError("the query contains a NUL character: save it as UTF-8")
-    tokens = list(_tokens(query, dialect))
+    tokens = list(_tokens(query, dialect, sql_mode))
     code = [token for token in tokens if token[0] != ";"]
     if not code:
         raise DatabaseError("the query is empty")
@@ -61,6 +72,8 @@ def single_statement(query: str, dialect: str) -> str:
         )
     if code[0][0].lower() not in _FIRST_WORDS:
         raise DatabaseError("the query must be a SELECT statement: sources are read-only")
+    if dialect == "mysql":
+        _check_side_effects(query, code)
     # Leading lines stay, so that errors have the file's line numbers.
     return "\n" * query.count("\n", 0, start) + query[start:end]
 
@@ -106,16 +119,44 @@ def _compact(text: str) -> str:
     return "".join(text.casefold().split())
 
 
-def _tokens(query: str, dialect: str) -> Iterator[re.Match[str]]:
+def _check_side_effects(query: str, code: Sequence[re.Match[str]]) -> None:
+    """Reject what MySQL runs even in a read-only transaction."""
+    words = [token[0].lower() for token in code]
+    for phrase, effect in _MYSQL_SIDE_EFFECTS.items():
+        for index, token in enumerate(code):
+            if words[index] == phrase[0] and tuple(words[index : index + len(phrase)]) == phrase:
+                raise DatabaseError(
+                    f"line {line_of(query, token.start())} of the query has {effect}: remove it, because sources "
+                    "are read-only"
+                )
+
+
+def _tokens(query: str, dialect: str, sql_mode: Collection[str] = ()) -> Iterator[re.Match[str]]:
     """The words, strings and symbols outside comments."""
-    pattern = re.compile(_QUOTED.get(dialect, _STANDARD) + r"--[^\r\n]*|/\*|\w[\w$]*|\S", re.DOTALL)
+    special = _mysql_syntax(sql_mode) if dialect == "mysql" else _QUOTED.get(dialect, _STANDARD) + _LINE_COMMENT
+    pattern = re.compile(special + r"/\*|\w[\w$]*|\S", re.DOTALL)
     at = 0
     while token := pattern.search(query, at):
         at = token.end()
         if token[0] == "/*":
+            if dialect == "mysql" and query.startswith(("!", "M!"), at):
+                raise DatabaseError(
+                    f"the comment in line {line_of(query, at)} of the query starts with /*! or /*M!, so the server "
+                    "may run it: delete it, or write its content as plain SQL"
+                )
             at = _comment_end(query, at, nests=dialect in _NESTS_COMMENTS)
-        elif not token[0].startswith("--") and token.lastgroup != "comment":
+        elif token.lastgroup != "comment":
             yield token
+
+
+def _mysql_syntax(sql_mode: Collection[str]) -> str:
+    """The pattern of MySQL's strings, names and line comments."""
+    escapes = "NO_BACKSLASH_ESCAPES" not in sql_mode
+    single = r"'(?:[^'\\]|\\.)*'|" if escapes else "'[^']*'|"
+    double = r'"(?:[^"\\]|\\.)*"|' if escapes and "ANSI_QUOTES" not in sql_mode else '"[^"]*"|'
+    brackets = r"\[(?:[^\]]|\]\])*\]|" if "MSSQL" in sql_mode else ""
+    # After @ or a name's dot, a reserved word is a name. The prepared statement's description catches `1.INTO`.
+    return single + double + brackets + r"`[^`]*`|(?:@|(?<=[\w`])\.)[\w$]+|" + _MYSQL_LINE_COMMENT
 
 
 def _comment_end(query: str, start: int, *, nests: bool) -> int:

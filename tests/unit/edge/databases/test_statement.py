@@ -53,3 +53,44 @@ def test_statement_is_cut_out(dialect, before, statement, after):
 def test_other_text_is_rejected(query, message):
     with pytest.raises(DatabaseError, match=message):
         single_statement(query, "oracle")
+
+
+@pytest.mark.parametrize(
+    ("sql_mode", "query", "message"),
+    [
+        ("", "SELECT * FROM t\ninto outfile 'a'", "line 2 of the query has INTO"),
+        ("", "SELECT a INTO/**/DUMPFILE 'a' FROM t", "INTO"),
+        ("", "SELECT a FROM t INTO@a", "INTO"),
+        ("", "SELECT 1--1 INTO @a", "INTO"),
+        ("", "SELECT 1 # it's\nINTO @a -- '", "INTO"),
+        ("", "SELECT 1 -- \r'\nINTO @a -- '", "INTO"),
+        ("", r"SELECT 'it\'s' INTO @a -- '", "INTO"),
+        ("NO_BACKSLASH_ESCAPES", r"SELECT 'C:\' INTO @a -- '", "INTO"),
+        ("ANSI_QUOTES", r'SELECT 1 AS "a\" INTO @a -- "', "INTO"),
+        ("MSSQL", "SELECT 1 AS [it's] INTO @a -- '", "INTO"),
+        ("", "SELECT 1 /*!50000 INTO @a */", "may run it"),
+        ("", "SELECT 1; /*M! DROP TABLE t */", "may run it"),
+        ("", "SELECT a FROM t FOR /* all */ UPDATE", "locks rows"),
+        ("", "SELECT a FROM t FOR SHARE", "locks rows"),
+        ("", "SELECT a FROM t LOCK IN SHARE MODE", "locks rows"),
+        ("", "SELECT GET_LOCK ('a', 1) AS a", "block other sessions"),
+        ("", "SELECT 1--1; DROP TABLE t", "several statements"),
+    ],
+)
+def test_mysql_side_effects_are_rejected(sql_mode, query, message):
+    with pytest.raises(DatabaseError, match=message):
+        single_statement(query, "mysql", [sql_mode])
+
+
+@pytest.mark.parametrize(
+    ("sql_mode", "query"),
+    [
+        ("", "SELECT t.into, t1.into, `t`.into, `into`, @into, intox, get_lock FROM t"),
+        ("", r"""SELECT 'it\'s into', "a\" into", '/*! */' /* into */ /*+ NO_BKA(t) */ AS a"""),
+        ("", "SELECT 1 -- into\r into\n # into\n--\n AS a"),
+        ("", "SELECT @n := @n + 1 AS n, 5--1 AS a"),
+        ("NO_BACKSLASH_ESCAPES", r"SELECT 'C:\', '; into' AS a"),
+    ],
+)
+def test_mysql_names_strings_and_comments_are_not_keywords(sql_mode, query):
+    assert single_statement(query, "mysql", [sql_mode]) == query
