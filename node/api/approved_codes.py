@@ -11,7 +11,8 @@ from node.base.types import Digest
 from node.learning.data.table import label_columns
 from node.learning.spec.columns import Boolean, Categorical, Survival
 from node.learning.spec.recipe import Recipe
-from node.tables import boolean_aliases, parse_read_as
+from node.tables import parse_read_as
+from node.tables.matcher import Matcher
 from node.tables.matching import match_names
 from node.tables.read_as import ReadAs, parse_number
 
@@ -68,7 +69,7 @@ def _is_valid(recipe: Recipe, name: str, code: str) -> bool:
         return False
     for column in (*recipe.columns, recipe.label):
         if isinstance(column, Categorical) and column.name == name:
-            return number in map(parse_number, (*column.categories, *boolean_aliases(column.categories)))
+            return Matcher(column.categories).spellings([code])[0] in column.categories
     flags = [column.name for column in recipe.columns if isinstance(column, Boolean)]
     if isinstance(recipe.label, Survival | str):
         flags.append(recipe.label if isinstance(recipe.label, str) else recipe.label.event)

@@ -90,6 +90,8 @@ def _convert_table(
     for note in rows.notes:
         session.say(note)
     converter = Converter(rules, rows.names, {column.name: column.type for column in columns})
+    for batch in rows.reread(converter.matched) if converter.matched else ():
+        converter.observe(batch)
     before, after = _preview(open_rows(source, **options), converter)
     if out is None:
         return Converted(before, after, 0, None)

@@ -3,6 +3,9 @@
 import shlex
 from collections.abc import Sequence
 
+LEGACY_MATCHING = "matching=0.4"
+"""Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
+
 
 def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[str, ...]:
     """The `--read-as` values for `--missing COLUMN=CODE` and `--real COLUMN=VALUE`."""

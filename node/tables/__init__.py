@@ -10,7 +10,7 @@ from node.tables.diagnostics import cause_of
 from node.tables.drafting import DraftColumn, draft_columns
 from node.tables.errors import TableError
 from node.tables.layout import NA_VALUES, is_na
-from node.tables.matching import boolean_aliases, category_patterns, fold, literal, padded, with_categories
+from node.tables.matching import fold, literal, padded, with_categories
 from node.tables.missing_codes import SuspectedCode, describe_codes, find_missing_codes, is_customary_code
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.persons import PersonColumn, find_person_column
@@ -42,9 +42,7 @@ __all__ = [
     "TableSource",
     "as_python",
     "as_text",
-    "boolean_aliases",
     "booleans_as_digits",
-    "category_patterns",
     "cause_of",
     "code_hints",
     "column_names",

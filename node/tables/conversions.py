@@ -1,9 +1,7 @@
 """Parses a conversions file and applies it to batches of rows."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from decimal import Context, Decimal
-from functools import partial
 from typing import Annotated, Any, Literal
 
 import pyarrow as pa
@@ -13,15 +11,16 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from node.base.config_files import parse_toml, require_size
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
+from node.tables.checkboxes import ticks
+from node.tables.declared_codes import without_codes
 from node.tables.errors import TableError
+from node.tables.matcher import Matcher, cell_texts
 from node.tables.raw import COLUMNS_MAX, Batch
 from node.tables.typed import as_python, as_text, plain, typed
 from node.tables.validation import Misfit, shown_value
 
 VALUES_MAX = 10_000
 """Maximum number of entries in one map or list."""
-
-_EXACT = Context(prec=1_000)
 
 Scalar = bool | int | float | str
 Type = Literal["boolean", "integer", "number", "text", "date", "time"]
@@ -62,8 +61,8 @@ class Conversion(StrictModel):
     """What to do with a value that `map` doesn't name."""
     unit: Unit | None = None
     """A unit conversion."""
-    type: Type | None = None
-    """The new type."""
+    type: Type | Literal["checkbox"] | None = None
+    """The new type. `checkbox` is `boolean`, with true for a mark such as x, and false for an empty cell."""
     rename: str | None = Field(default=None, min_length=1)
     """The new name."""
 
@@ -138,14 +137,29 @@ class Converter:
         self._constant_types = {name: types.get(name) for name in self._constant}
         self.touched = {name: self.kept[name] for name, step in self._steps.items() if step != Conversion()}
         """The subset of `kept` that has at least one conversion step."""
+        self._matchers = {name: _matcher(step) for name, step in self._steps.items() if step.map}
+        self.matched = tuple(name for name, step in self._steps.items() if step.map or step.missing)
+        """The columns whose values are compared with a map or with missing codes."""
+        self._has_words = dict.fromkeys(self.matched, False)
+
+    def observe(self, batch: Batch) -> None:
+        """Look at the `matched` columns. Do so for all batches first, so that a value is read alike in each."""
+        for name in self.matched:
+            cells, step = plain(batch.cells.column(name)), self._steps[name]
+            if step.map:
+                self._matchers[name].observe(filter(None, cell_texts(_encoded(cells).dictionary)))
+            elif pa.types.is_string(cells.type) and not self._has_words[name]:
+                others = without_codes(cells, list(map(_text, step.missing)))
+                self._has_words[name] = bool(pc.any(typed("number", others)[1]).as_py())
 
     def convert(self, batch: Batch) -> Converted:
+        self.observe(batch)
         columns: dict[str, Any] = {}
         refused: list[Misfit] = []
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             if name in self._steps:
                 original = plain(cells)
-                columns[self.kept[name]], violations = _convert_column(self._steps[name], self._types[name], original)
+                columns[self.kept[name]], violations = self._convert_column(name, original, cells.type)
                 for rule, reason, invalid in violations:
                     indices = pc.indices_nonzero(invalid)
                     refused += [
@@ -155,6 +169,25 @@ class Converter:
         for name, value in self._constant.items():
             columns[name] = _constant(name, value, self._constant_types[name], batch.cells.num_rows)
         return Converted(pa.RecordBatch.from_pydict(columns), tuple(refused))
+
+    def _convert_column(self, name: str, cells: Any, stored: Any) -> tuple[Any, "_Violations"]:
+        step, kind = self._steps[name], self._types[name]
+        violations: _Violations = []
+        if step.map:
+            cells, unknown = _mapped(step, self._matchers[name], cells)
+            violations.append(("map", 'not in the map: add it, or set otherwise = "keep" or "missing"', unknown))
+        elif step.missing:
+            is_text = step.unit is None and (kind == "text" or (kind is None and self._has_words[name]))
+            codes = list(map(_text, step.missing))
+            cells = without_codes(cells, codes, categories=() if is_text else None, stored=stored)
+        if step.unit is not None:
+            numbers, invalid = typed("number", cells)
+            violations.append(("unit", "not a number", invalid))
+            cells = _convert_unit(step.unit, numbers)
+        if kind is not None:
+            cells, invalid = ticks(cells) if kind == "checkbox" else typed(kind, cells)
+            violations.append(("type", f"not of type {kind}", invalid))
+        return cells, [violation for violation in violations if pc.any(violation[2]).as_py()]
 
 
 def _constant(name: str, value: Scalar, kind: str | None, count: int) -> Any:
@@ -170,72 +203,31 @@ def _constant(name: str, value: Scalar, kind: str | None, count: int) -> Any:
 _Violations = list[tuple[str, str, Any]]
 
 
-def _convert_column(step: Conversion, kind: str | None, cells: Any) -> tuple[Any, _Violations]:
-    violations: _Violations = []
-    if step.missing:
-        cells = _replace_values(cells, _missing_replacer(step.missing))[0]
-    if step.map:
-        cells, unknown = _replace_values(cells, partial(_map_value, _by_text(step.map), step.otherwise), as_texts=True)
-        violations.append(("map", 'not in the map: add it, or set otherwise = "keep" or "missing"', unknown))
-    if step.unit is not None:
-        numbers, invalid = typed("number", cells)
-        violations.append(("unit", "not a number", invalid))
-        cells = _convert_unit(step.unit, numbers)
-    if kind is not None:
-        cells, invalid = typed(kind, cells)
-        violations.append(("type", f"not of type {kind}", invalid))
-    return cells, [violation for violation in violations if pc.any(violation[2]).as_py()]
-
-
 def _convert_unit(unit: Unit, numbers: Any) -> Any:
     values = pc.add(pc.multiply(numbers, float(unit.factor)), float(unit.offset))
     return values if unit.decimals is None else pc.round(values, unit.decimals)
 
 
-def _replace_values(
-    cells: Any, replace_value: Callable[[str], tuple[str | None, bool]], *, as_texts: bool = False
-) -> tuple[Any, Any]:
-    """Apply `replace_value` to each distinct value. Returns (new cells, mask of rejected cells).
-
-    `replace_value` maps a value's text to (new text or None for missing, whether the value is rejected).
-    """
-    encoded = as_text(cells).dictionary_encode()
-    results = [replace_value(value) for value in encoded.dictionary.to_pylist()]
-    refused = pa.array([bad for _, bad in results], pa.bool_()).take(encoded.indices)
-    if as_texts:
-        values = pa.array([value for value, _ in results], pa.string()).take(encoded.indices)
-    else:
-        is_missing = pa.array([value is None for value, _ in results], pa.bool_()).take(encoded.indices)
-        values = pc.if_else(pc.fill_null(is_missing, True), pa.scalar(None, cells.type), cells)
-    return values, pc.fill_null(refused, False)
+def _encoded(cells: Any) -> Any:
+    """Lists and the like cannot be encoded. They have no text either, and become missing."""
+    texts = as_text(cells)
+    return (cells if texts.null_count == cells.null_count < len(cells) else texts).dictionary_encode()
 
 
-def _missing_replacer(missing: Sequence[Scalar]) -> Callable[[str], tuple[str | None, bool]]:
-    markers = {_key(value) for value in missing}
-    return lambda value: (None if _key(value) in markers else value, False)
+def _matcher(step: Conversion) -> Matcher:
+    missing = list(map(_text, step.missing))
+    return Matcher([old for old in step.map if old not in missing], missing)
 
 
-def _by_text(values: Mapping[str, Scalar]) -> dict[str, str]:
-    return {_key(old): new if isinstance(new, str) else _text(new) for old, new in values.items()}
-
-
-def _map_value(values: Mapping[str, str], otherwise: str, value: str) -> tuple[str | None, bool]:
-    new = values.get(_key(value))
-    if new is not None:
-        return new, False
-    return (value if otherwise == "keep" else None), otherwise == "refuse"
-
-
-def _key(value: Scalar) -> str:
-    """Return a canonical key, so that 0, 0.0 and "0" compare equal, as do true and "True"."""
-    text = value if isinstance(value, str) else _text(value)
-    if text.lower() in ("true", "false"):
-        return text.lower()
-    try:
-        # Decimal, since two long numbers could become the same float.
-        return str(_EXACT.normalize(Decimal(text))) if text.isascii() and text.strip() == text else text
-    except ArithmeticError:
-        return text
+def _mapped(step: Conversion, matcher: Matcher, cells: Any) -> tuple[Any, Any]:
+    """Apply `missing` and `map`. Returns the new cells, and a mask of the rejected ones."""
+    encoded = _encoded(cells)
+    known = {old: _text(new) for old, new in step.map.items()} | dict.fromkeys(map(_text, step.missing))
+    names = matcher.spellings([text or "" for text in cell_texts(encoded.dictionary)])
+    others = as_text(encoded.dictionary).to_pylist() if step.otherwise == "keep" else [None] * len(names)
+    values = pa.array(map(known.get, names, others), pa.string())
+    refused = pa.array([step.otherwise == "refuse" and name not in known for name in names], pa.bool_())
+    return values.take(encoded.indices), pc.fill_null(refused.take(encoded.indices), False)
 
 
 def _text(value: Scalar) -> str:

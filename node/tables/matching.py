@@ -47,18 +47,6 @@ def with_categories(cells: Any, categories: Sequence[str]) -> Any:
     return pa.array([renames.get(text, text) for text in distinct], pa.string()).take(encoded.indices)
 
 
-def boolean_aliases(declared: Sequence[str]) -> dict[str, str]:
-    """Map 0 and 1 to the declared false and true, or the reverse: only some databases have a boolean type.
-
-    Empty unless the categories have one form only. Keys are folded.
-    """
-    spellings = {fold(text): text for text in declared}
-    words, digits = ("false", "true"), ("0", "1")
-    if spellings.keys() & words and not any(map(str.isdigit, spellings)):
-        return {digit: spellings.get(word, word) for digit, word in zip(digits, words, strict=True)}
-    return dict(zip(words, digits, strict=True)) if spellings and spellings.keys() <= set(digits) else {}
-
-
 def category_patterns(categories: Sequence[str]) -> list[str]:
     """Return an RE2 pattern per category that matches the raw cells read as it, for use outside Python.
 

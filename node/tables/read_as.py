@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from node.base.read_hints import LEGACY_MATCHING
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
@@ -13,7 +14,8 @@ HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
     "codes (instead of SPSS or Stata value labels), "
-    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE. May be repeated."
+    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
+    "matching=0.4 (match categories as Lepton 0.4.0 did). May be repeated."
 )
 
 
@@ -40,6 +42,8 @@ class ReadAs:
     """(column, value) for each value that the user confirmed is not a missing-value code."""
     excel_dates: tuple[str, ...] = ()
     """The columns of Excel serial numbers."""
+    is_legacy: bool = False
+    """Whether categories and missing codes are matched as in Lepton 0.4.0."""
 
     def real_in(self, column: str) -> frozenset[float]:
         """The confirmed values of a column, however its name is spelled."""
@@ -67,6 +71,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, units=(*read_as.units, value.strip()))
             case "codes", "":
                 read_as = replace(read_as, codes=True)
+            case _ if option == LEGACY_MATCHING:
+                read_as = replace(read_as, is_legacy=True)
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
             case "excel-date", _ if value:

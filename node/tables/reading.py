@@ -20,6 +20,7 @@ from node.tables.delimited import read_delimited
 from node.tables.errors import TableError
 from node.tables.excel_dates import date_type, from_serials
 from node.tables.jsonlines import read_json_lines
+from node.tables.matcher import Legacy
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
@@ -90,10 +91,16 @@ def open_rows(
     _require_columns(source.name, selected, is_part=only)
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
     hints = resolve_hints(source.name, table.names, read_as)
-    scan = _scan(table, hints)
+    scan = _scan(table, hints, read_as)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
     notations |= dict.fromkeys(table.value_labels, Notation())
+    scan.categories = {name: () for name in hints.missing if notations[name].type == "string"}
+    for name, new in renames.items():
+        if new in texts:
+            scan.categories[name] = [text for text in texts[new] if text not in missing.get(new, ())]
+        elif new in numbers:
+            scan.categories.pop(name, None)
     selected = [name for name in selected if name not in table.unnamed or notations[name].type != "null"]
     ambiguities = [f"column {name}, {notations[name].ambiguity}" for name in selected if notations[name].ambiguity]
     if ambiguities:
@@ -204,6 +211,10 @@ class _Scan:
 
     detector: FormatDetector
     hints: ColumnHints
+    legacy: Legacy
+    rounded: Collection[str]
+    categories: dict[str, Collection[str]] = field(default_factory=dict)
+    """The columns that are not numeric, with their categories if these are known. Set after the pass."""
     rows: int = 0
     """The last row's number."""
     count: int = 0
@@ -223,7 +234,18 @@ class _Scan:
 
     def without_codes(self, name: str, raw_cells: Any) -> Any:
         """The cells without the declared codes that can be recognized before the column's format is known."""
-        return without_codes(raw_cells, self.hints.missing.get(name, ()), is_standard_form=False)
+        return self.without(name, raw_cells, self.hints.missing.get(name, ()), is_standard_form=False)
+
+    def without(self, name: str, cells: Any, codes: Collection[str], *, is_standard_form: bool = True) -> Any:
+        """A column's cells with null for each of these codes."""
+        return without_codes(
+            cells,
+            codes,
+            categories=self.categories.get(name),
+            stored=pa.float32() if name in self.rounded and not self.legacy else None,
+            legacy=self.legacy,
+            is_standard_form=is_standard_form,
+        )
 
     @property
     def notes(self) -> list[str]:
@@ -236,9 +258,9 @@ class _Scan:
         return notes
 
 
-def _scan(table: RawTable, hints: ColumnHints) -> _Scan:
+def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs) -> _Scan:
     """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
-    scan = _Scan(FormatDetector(table.names), hints)
+    scan = _Scan(FormatDetector(table.names), hints, "option" if read_as.is_legacy else None, table.rounded)
     tail: Batch | None = None
     broken: list[BrokenRow] = []
     for batch in table.batches():
@@ -276,10 +298,10 @@ def _unmatched_codes(
     part = table.select(tuple(dict(pending))) if table.select else table
 
     def occurs(cells: Any, name: str, code: str) -> bool:
-        if without_codes(cells, [code], is_standard_form=False).null_count > cells.null_count:
+        if scan.without(name, cells, [code], is_standard_form=False).null_count > cells.null_count:
             return True
         cells = to_standard_form(scan.without_codes(name, cells), notations[name])
-        return bool(without_codes(cells, [code]).null_count > cells.null_count)
+        return bool(scan.without(name, cells, [code]).null_count > cells.null_count)
 
     for batch in part.batches():
         cells = _data_rows(table, batch, scan).cells
@@ -310,7 +332,7 @@ def _batches(
         for index, name in zip(indices, names, strict=True):
             cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(index)), notations[name])
             # Only now is it known that 999,9 or 9.999 is a code.
-            cells = without_codes(cells, scan.hints.missing.get(name, ()))
+            cells = scan.without(name, cells, scan.hints.missing.get(name, ()))
             columns.append(from_serials(cells, dates[name]) if name in dates else cells)
         yield replace(
             non_empty,

@@ -28,7 +28,7 @@ _SCHEMA_TYPES: Final = {
 }
 """The schema type for each of Arrow's type names."""
 _MAX_EXACT_FLOAT_INT: Final = float(1 << 53)
-_TRUE_TEXTS: Final = (
+TRUE_TEXTS: Final = (
     "true",
     "1",
     "1.0",
@@ -43,7 +43,7 @@ _TRUE_TEXTS: Final = (
     "vero",
     "\N{CJK UNIFIED IDEOGRAPH-662F}",
 )
-_FALSE_TEXTS: Final = (
+FALSE_TEXTS: Final = (
     "false",
     "0",
     "0.0",
@@ -56,8 +56,8 @@ _FALSE_TEXTS: Final = (
     "falso",
     "\N{CJK UNIFIED IDEOGRAPH-5426}",
 )
-_TRUE: Final = pa.array(_TRUE_TEXTS)
-_BOOLEAN: Final = pa.array([*_TRUE_TEXTS, *_FALSE_TEXTS])
+_TRUE: Final = pa.array(TRUE_TEXTS)
+_BOOLEAN: Final = pa.array([*TRUE_TEXTS, *FALSE_TEXTS])
 """Boolean spellings in several languages."""
 _INTEGER: Final = r"^-?[0-9]{1,18}(\.0+)?$"
 _NUMBER: Final = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?$"

@@ -21,7 +21,6 @@ from node.analytics.data.reading import (
 )
 from node.analytics.data.values import (
     in_r_order,
-    merged_spellings,
     off_grid,
     resolution_of,
 )
@@ -31,6 +30,7 @@ from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Plan, parse_plan
 from node.tables import TableSource
+from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 _NAME_CHARACTERS_MAX = 90
@@ -111,6 +111,8 @@ def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
     column = plan.column(name)
     old = column.levels if isinstance(column, CategoricalColumn) else ()
     new = (*old, *in_r_order(dict.fromkeys(level for level in levels if level not in old)))
+    if isinstance(column, CategoricalColumn) and column.checkbox:
+        return _changed(plan, name, levels=new)
     ordered = in_r_order(new) if old == in_r_order(old) else new
     return _replaced(plan, name, {"kind": "categorical", "levels": ordered, "missing": column.missing})
 

@@ -20,15 +20,13 @@ from node.analytics.data.amending import cohort_name
 from node.analytics.data.choices import option
 from node.analytics.data.grids import cut_points, time_grid
 from node.analytics.data.persons import person_notes
-from node.analytics.data.reading import parse_numbers, require_readable
+from node.analytics.data.reading import require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     in_r_order,
     is_marker,
-    merged_spellings,
     number_text,
     resolution_of,
-    spelling_key,
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
@@ -57,13 +55,18 @@ from node.tables import (
     as_text,
     column_names,
     find_missing_codes,
+    fold,
     open_rows,
     plain,
     typed,
 )
-from node.tables.identifiers import is_named_as_count, why_code, why_identifier
+from node.tables.checkboxes import count_marks, is_checkbox
+from node.tables.compact_dates import date_layout
+from node.tables.identifiers import MEASUREMENT_WORDS, is_named_as_count, why_code, why_identifier
+from node.tables.matcher import cell_texts, merged_spellings
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
+from node.tables.numbers import parse_numbers
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
@@ -77,6 +80,7 @@ SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
 
+_DATE = "a date; compute a duration or an age from it"
 _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
 """Knowing one of these levels implies the other, so listing both reveals nothing."""
 _UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
@@ -90,7 +94,6 @@ _EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "ce
 _WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
 """As in `deaths_30_days`, which is not a time."""
 _TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
-_MEASUREMENT_WORDS = frozenset({"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"})
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
 
 
@@ -167,7 +170,11 @@ def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entr
     for name in rows.names:
         cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
         why_not = _why_unusable(name, cells, rows.types[name])
-        entries[name] = _Entry(None, why_not) if why_not else judge(_summarize(name, cells, rows))
+        if why_not:
+            entries[name] = _Entry(None, why_not)
+        else:
+            column = _summarize(name, cells, rows)
+            entries[name] = _checkbox(column) or judge(column)
     return rows, entries
 
 
@@ -202,7 +209,7 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     if not is_name(name):
         return "its name is too long or has a control character; rename it"
     if arrow_type.startswith(("date", "time")):
-        return "a date; compute a duration or an age from it"
+        return _DATE
     if as_text(cells.drop_null()[:1]).null_count or cells.null_count == len(cells):
         return "it has no numbers or text here; declare it if other sites have it"
     return ""
@@ -215,7 +222,16 @@ def _summarize(name: str, cells: Any, rows: Rows) -> _Column:
     kind = "text" if texts else "number" if (np.abs(numbers - np.rint(numbers)) > 0).any() else "integer"
     labels = rows.value_labels.get(name, {})
     info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind], value_labels=labels)
+    info.most = None if texts else float(np.nanmax(numbers))
     return _Column(info, cells, numbers, texts, *_levels(cells), rows.nonresponses.get(name, {}))
+
+
+def _checkbox(column: _Column) -> _Entry | None:
+    if not is_checkbox(column.info.name, column.cells):
+        return None
+    entry = CategoricalColumn(levels=_pair(column.counts) or ("no", "yes"), checkbox=True)
+    comment = "a mark means yes, and an empty cell means no; if it means unknown, remove `checkbox`"
+    return _Entry(entry, comment, notes=[count_marks(column.cells).assumption])
 
 
 def _local(column: _Column, is_factor: bool) -> _Entry:
@@ -247,6 +263,8 @@ def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
 def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     column, cells, numbers = summary.info, summary.cells, summary.numbers
     texts, counts, markers = summary.texts, summary.counts, summary.markers
+    if date_layout(column, cells):
+        return _Entry(None, _DATE)
     # Days of follow-up are often all distinct.
     may_identify = column.type != "number" and not _is_time(column.name)
     if may_identify and _is_identifier(column, cells):
@@ -264,7 +282,7 @@ def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     is_sparse = column.values < min(column.missing, SPARSE_VALUES)
     if levels and not texts and not is_sparse:
         # A column of zeros is a flag that is never set, unless it has a unit: then it was not measured here.
-        is_unmeasured = len(levels) == 1 and (codes or _MEASUREMENT_WORDS & set(name_words(column.name)))
+        is_unmeasured = len(levels) == 1 and (codes or MEASUREMENT_WORDS & set(name_words(column.name)))
         if _pair(levels) and not is_unmeasured:
             return _categorical(column, levels, markers + codes, k)
         digits = in_r_order(levels)
@@ -368,8 +386,9 @@ def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
     values = pc.value_counts(cells.drop_null())
     if len(values) > LEVELS_MAX:
         return Counter(), Counter()
-    texts = as_text(values.field("values")).to_pylist()
-    counts = merged_spellings(Counter(dict(zip(texts, values.field("counts").to_pylist(), strict=True))))
+    texts = [text or "" for text in cell_texts(values.field("values"))]
+    counts = Counter(dict(zip(texts, values.field("counts").to_pylist(), strict=True)))
+    counts = merged_spellings(counts, list(filter(is_marker, texts)))
     markers = Counter({text: rows for text, rows in counts.items() if is_marker(text)})
     if "-" in markers and "+" in counts:
         del markers["-"]
@@ -378,9 +397,9 @@ def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
 
 def _pair(counts: Collection[str]) -> tuple[str, ...]:
     """Both levels of a well-known pair, if the column has no others."""
-    keys = {spelling_key(text) for text in counts}
+    keys = {fold(text) for text in counts}
     for pair in _PAIRS:
-        if keys and keys <= set(map(spelling_key, pair)):
+        if keys and keys <= set(map(fold, pair)):
             sample = next(iter(counts))
             style = str.upper if sample.isupper() else str.title if sample.istitle() else str.lower
             # R reads True and true as logical values, and prints them in capitals.

@@ -5,7 +5,6 @@ Messages quote values, so they are for the data owner only.
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -18,10 +17,8 @@ from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     is_marker,
-    match_levels,
     number_text,
     off_grid,
-    spelling_key,
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
@@ -34,24 +31,26 @@ from node.tables import (
     SuspectedCode,
     TableSource,
     as_text,
-    booleans_as_digits,
     column_names,
     describe_codes,
     find_missing_codes,
     is_customary_code,
     open_rows,
     plain,
-    typed,
 )
+from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, Marks, count_marks, is_checkbox, ticks
 from node.tables.column_hints import describe_unmatched
+from node.tables.matcher import NO_CODE, Legacy, Matcher, cell_texts, differing_in_zeros
 from node.tables.matching import match_names
+from node.tables.numbers import parse_coded_numbers
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.value_labels import is_nonresponse, why_coded_differently
 
 UNDECLARED_CODE = -2
 PROBLEMS_MAX = 20
 _SHOWN_CHARACTERS_MAX = 40
-_SAMPLE_CELLS = 100
+_CHUNK_ROWS = 1 << 14
+"""The indices of so many distinct values fit in int16."""
 _AMEND = "lepton study amend --data FILE"
 
 
@@ -72,7 +71,15 @@ class NumberReader:
     """Collects a numeric column, batch by batch."""
 
     def __init__(
-        self, name: str, column: NumericColumn, codes: Sequence[str], rows: int, nonresponses: Collection[float]
+        self,
+        name: str,
+        column: NumericColumn,
+        codes: Sequence[str],
+        rows: int,
+        nonresponses: Collection[float],
+        legacy: Legacy,
+        *,
+        is_rounded: bool,
     ) -> None:
         self.name, self.column, self.nonresponses = name, column, nonresponses
         self.values = np.full(rows, np.nan)
@@ -81,34 +88,23 @@ class NumberReader:
         self.first_text: tuple[int, str] | None = None
         """The row and the text of the first cell that is not a number."""
         self.first_off_grid: tuple[int, float] | None = None
-        self._numbers = {number: code for code in codes if (number := as_number(code)) is not None}
-        self._texts = {spelling_key(code): code for code in codes}
+        self._codes, self._legacy, self._is_rounded = codes, legacy, is_rounded
 
-    def add(self, cells: Any, rows: NDArray[np.int64], start: int) -> None:
-        numbers = self.values[start : start + len(rows)]
-        numbers[:] = self._parse(cells, rows)
-        numbers += 0.0
-        for number, code in self._numbers.items():
-            is_coded = numbers == number
-            self.coded[code] += int(is_coded.sum())
-            numbers[is_coded] = np.nan
+    def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
+        cells, numbers = plain(stored), self.values[start : start + len(rows)]
+        type_ = pa.float32() if self._is_rounded else stored.type
+        values, invalid, found = parse_coded_numbers(cells, self._codes, type_, self._legacy)
+        numbers[:] = values + 0.0
+        for code, count in zip(self._codes, np.bincount(found[found != NO_CODE]).tolist(), strict=False):
+            self.coded[code] += count
+        if len(invalid) and self.first_text is None:
+            self.first_text = (int(rows[invalid[0]]), as_text(cells.take(invalid[:1]))[0].as_py() or str(cells.type))
         if self.column.resolution is not None and self.first_off_grid is None:
             wrong = np.flatnonzero(off_grid(numbers, self.column.resolution))
             self.first_off_grid = (int(rows[wrong[0]]), float(numbers[wrong[0]])) if len(wrong) else None
 
-    def _parse(self, cells: Any, rows: NDArray[np.int64]) -> Any:
-        values, at = parse_numbers(cells)
-        if len(at) and pa.types.is_string(cells.type):
-            values, at = parse_numbers(booleans_as_digits(cells))
-        if len(at) and self.first_text is None:
-            texts = pc.fill_null(as_text(cells.take(at)), str(cells.type))
-            for entry in pc.value_counts(texts).to_pylist():
-                text = entry["values"]
-                if (code := self._texts.get(spelling_key(text))) is None:
-                    self.first_text = (int(rows[at[pc.index(texts, text).as_py()]]), text)
-                    break
-                self.coded[code] += entry["counts"]
-        return values
+    def finish(self, rows: int) -> None:
+        self.values = self.values[:rows]
 
     def problems(self, k: int) -> list[str]:
         problems = []
@@ -131,7 +127,13 @@ class LevelReader:
     """Collects a categorical column, batch by batch."""
 
     def __init__(
-        self, name: str, column: CategoricalColumn, codes: Sequence[str], rows: int, labels: Mapping[float | str, str]
+        self,
+        name: str,
+        column: CategoricalColumn,
+        codes: Sequence[str],
+        rows: int,
+        labels: Mapping[float | str, str],
+        legacy: Legacy,
     ) -> None:
         self.name, self.column, self.labels = name, column, labels
         self.values = np.full(rows, MISSING_CODE, np.int16)
@@ -139,29 +141,67 @@ class LevelReader:
         """The number of rows with each missing code."""
         self.undeclared: Counter[str] = Counter()
         """The number of rows with each other value. It stops growing at `LEVELS_MAX` + 1 values."""
-        self._codes = codes
+        self.respelled: dict[str, str] = {}
+        """The level of each value that the file writes in another way, such as 1067 for 01067."""
+        self.marks = Marks()
+        """The cells of a checkbox."""
+        self._matcher = Matcher(column.levels, codes, legacy=legacy)
+        self._codes, self._legacy = codes, legacy
+        self._chunks: list[tuple[slice, Any]] = []
+        """Runs of rows with their distinct cells. Until `finish`, `values` has the indices of those."""
 
-    def add(self, cells: Any, rows: NDArray[np.int64], start: int) -> None:
-        texts = as_text(cells)
-        if texts.null_count != cells.null_count:
+    def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
+        cells = plain(stored)
+        if not pa.types.is_string(cells.type) and as_text(cells).null_count != cells.null_count:
             raise AnalyticsError(f"{self.name} has the type {cells.type}: convert it to text")
-        encoded = texts.dictionary_encode()
-        distinct = encoded.dictionary.to_pylist()
-        indices = pc.fill_null(encoded.indices, len(distinct)).to_numpy()
-        counts = np.bincount(indices, minlength=len(distinct)).tolist()
-        codes = {spelling_key(code): code for code in self._codes}
-        table = np.full(len(distinct) + 1, MISSING_CODE, np.int16)
-        for at, (text, level) in enumerate(zip(distinct, match_levels(self.column.levels, distinct), strict=True)):
-            code = codes.get(spelling_key(text))
-            if code is not None and (code == text or text not in self.column.levels):
-                self.coded[code] += counts[at]
-            elif level is not None:
-                table[at] = level
-            else:
-                table[at] = UNDECLARED_CODE
-                if text in self.undeclared or len(self.undeclared) <= LEVELS_MAX:
-                    self.undeclared[text] += counts[at]
-        self.values[start : start + len(rows)] = table[indices]
+        if self.column.checkbox:
+            cells = self._with_ticks_as_levels(cells)
+        for offset in range(0, len(cells) if cells.null_count < len(cells) else 0, _CHUNK_ROWS):
+            encoded = cells[offset : offset + _CHUNK_ROWS].dictionary_encode()
+            part = slice(start + offset, start + offset + len(encoded))
+            self.values[part] = pc.fill_null(encoded.indices, len(encoded.dictionary)).to_numpy()
+            self._chunks.append((part, encoded.dictionary))
+
+    def _with_ticks_as_levels(self, cells: Any) -> Any:
+        self.marks += count_marks(cells)
+        no, yes = self.column.levels[:2]
+        if ticks(pa.array([no]))[0][0].as_py():
+            no, yes = yes, no
+        return pc.coalesce(pc.if_else(ticks(cells)[0], yes, no), as_text(cells))
+
+    def checkbox_notes(self) -> list[str]:
+        """What the owner should know about the meaning of an empty cell."""
+        if self.column.checkbox:
+            notes = [self.marks.assumption, self.marks.doubt] if self.marks.empty else []
+            return [f"{self.name}: {note}" for note in notes if note]
+        if len(self.column.levels) != 2 or len(self.values) < NOTED_ROWS_MIN or self.coded or self.undeclared:
+            return []
+        levels = pa.array(self.column.levels).take(pa.array(self.values, mask=self.values < 0))
+        return [f"{self.name}: {UNDECLARED}"] if is_checkbox(self.name, levels) else []
+
+    def finish(self, rows: int) -> None:
+        """Match the values. That needs all of them: 4.10 is not 4.1 in a column that has both."""
+        for _, distinct in self._chunks:
+            self._matcher.observe(filter(None, cell_texts(distinct, self._legacy)))
+        for part, distinct in self._chunks:
+            texts = [text or "" for text in cell_texts(distinct, self._legacy)]
+            counts = np.bincount(self.values[part]).tolist()
+            codes = map(self._count, texts, self._matcher.spellings(texts), counts)
+            self.values[part] = np.array([*codes, MISSING_CODE], np.int16)[self.values[part]]
+        self.values, self._chunks = self.values[:rows], []
+
+    def _count(self, text: str, name: str, rows: int) -> int:
+        """Take note of a value that is read as `name`, and return its code."""
+        if name in self._codes:
+            self.coded[name] += rows
+            return MISSING_CODE
+        if name in self.column.levels:
+            if name != text and self._matcher.is_respelled(text, name):
+                self.respelled[text] = name
+            return self.column.levels.index(name)
+        if text in self.undeclared or len(self.undeclared) <= LEVELS_MAX:
+            self.undeclared[text] += rows
+        return UNDECLARED_CODE
 
     def coding_problem(self) -> str:
         """What to do if the values are probably other names for the levels, such as 1 and 2 for male and female."""
@@ -188,6 +228,11 @@ class LevelReader:
             problems.append(
                 f"{name}: undeclared {_levels(codes)}. For a missing value, pass {options}; "
                 f"for a level, run: lepton study amend {option('--level', name, codes[0])}"
+            )
+        if differing_in_zeros([*common, *rare], self.column.levels):
+            problems.append(
+                f"{name}: some values differ from a level only in leading zeros or trailing zeros, which spreadsheets "
+                "remove. If they are that level, export the column again as text"
             )
         rare_options = (
             f"pass {option('--drop-undeclared', name)} to drop those rows, "
@@ -285,7 +330,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     texts = {
         name: (*column.levels, *(code for code in column.missing if as_number(code) is not None))
         for name, column in plan.columns.items()
-        if isinstance(column, CategoricalColumn)
+        if isinstance(column, CategoricalColumn) and not column.checkbox
     }
     if source.kind in STATISTICAL_KINDS:
         # Only the file's reader sees both the codes and their labels.
@@ -294,23 +339,25 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     rows = open_rows(source, columns=wanted, texts=texts, missing=missing, only=True, read_as=read_as)
     require_readable(rows, source)
     readers: dict[str, Reader] = {}
+    legacy: Legacy = "study" if read_as.is_legacy else None
     for name, column in plan.columns.items():
         codes = (*column.missing, *choices.missing.get(name, ()))
         if isinstance(column, NumericColumn):
-            readers[name] = NumberReader(name, column, codes, rows.count, rows.nonresponses.get(name, ()))
+            labelled, is_rounded = rows.nonresponses.get(name, ()), name in rows.rounded
+            readers[name] = NumberReader(name, column, codes, rows.count, labelled, legacy, is_rounded=is_rounded)
         else:
-            readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}))
+            readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}), legacy)
     start = 0
     for batch in rows.batches:
         if start + len(batch.rows) <= rows.count:
             for name in rows.names:
-                readers[name].add(plain(batch.cells.column(name)), batch.rows, start)
+                readers[name].add(batch.cells.column(name), batch.rows, start)
         start += len(batch.rows)
     if start > rows.count:
         raise AnalyticsError(f"{source.name} changed while it was read: try again")
     # The first pass also counts lines of blanks.
     for reader in readers.values():
-        reader.values = reader.values[:start]
+        reader.finish(start)
     return replace(rows, count=start), readers
 
 
@@ -352,19 +399,6 @@ def are_counts(column: CategoricalColumn, undeclared: Mapping[str, int], k: int)
     )
 
 
-def parse_numbers(cells: Any) -> tuple[NDArray[np.float64], NDArray[np.intp]]:
-    """The values, with NaN for anything but a finite number, and the indices of the cells that hold something else."""
-    if pa.types.is_string(cells.type) or pa.types.is_boolean(cells.type):
-        # A plain cast is several times as fast as `typed`, but a failed one is slow, so a few cells are tried first.
-        with suppress(pa.ArrowInvalid):
-            cells[:_SAMPLE_CELLS].cast(pa.float64())
-            numbers = cells.cast(pa.float64()).to_numpy(zero_copy_only=False)
-            if np.count_nonzero(np.isfinite(numbers)) == len(cells) - cells.null_count:
-                return numbers, np.empty(0, np.intp)
-    values, invalid = typed("number", cells)
-    return values.to_numpy(zero_copy_only=False), np.flatnonzero(invalid.to_numpy(zero_copy_only=False))
-
-
 def _absent(name: str, source: TableSource, plan: Plan) -> str:
     similar = closest(name, [other for other in column_names(source) if other not in plan.columns])
     rename = f"If it is {similar!r}, rename that" if similar else "Add it"
@@ -376,14 +410,23 @@ def _levels(texts: Sequence[str]) -> str:
 
 
 def _code_notes(reader: Reader) -> list[str]:
-    return [
+    notes = [
         f"{reader.name}: {code!r} is read as missing in {rows_text(rows)}" for code, rows in (+reader.coded).items()
     ]
+    if isinstance(reader, LevelReader) and reader.respelled:
+        notes.append(
+            f"{reader.name}: {listed(reader.respelled)} in your table is read as {listed(reader.respelled.values())}"
+        )
+    return notes + (reader.checkbox_notes() if isinstance(reader, LevelReader) else [])
 
 
 def _unmatched(reader: Reader, codes: Sequence[str]) -> list[str]:
-    matched = set(map(spelling_key, +reader.coded))
-    return [describe_unmatched(reader.name, code) for code in codes if spelling_key(code) not in matched]
+    """The plan may have a site's code too, in another spelling."""
+    matched = list(+reader.coded)
+    names = Matcher(matched).spellings(codes)
+    return [
+        describe_unmatched(reader.name, code) for code, name in zip(codes, names, strict=True) if name not in matched
+    ]
 
 
 def rows_text(rows: int) -> str:

@@ -1,17 +1,13 @@
-"""Interprets single values: the spellings of a level, the order of levels, missing-value markers and resolutions."""
+"""Interprets single values: the order of levels, missing-value markers and resolutions."""
 
-import re
 import unicodedata
-from collections import Counter
-from collections.abc import Iterable, Sequence
-from decimal import Decimal
+from collections.abc import Iterable
 
 import numpy as np
-import pyarrow as pa
 from numpy.typing import NDArray
 
 from node.analytics.spec.conditions import as_number
-from node.tables import fold, is_na, typed
+from node.tables import is_na
 
 RESOLUTIONS = (0.01, 0.0001)
 """What a draft chooses from. Integers get 0.01 too, because another site may record decimals."""
@@ -20,46 +16,6 @@ GRID_TOLERANCE = 1e-12
 GRID_STEPS_MAX = 2.0**52
 DIGIT_LEVELS_MAX = 6
 """A column of single digits with more values is a count."""
-
-_NUMBER_CHARACTERS_MAX = 100
-
-
-def spelling_key(text: str) -> str:
-    """Equal for the spellings of one value, such as 1 and 1.0, or True and TRUE."""
-    if len(text) > _NUMBER_CHARACTERS_MAX or as_number(text) is None:
-        return fold(text)
-    # Unlike a float, a ratio keeps all the digits of a long code.
-    return str(Decimal(text).as_integer_ratio())
-
-
-def match_levels(levels: Sequence[str], texts: Sequence[str]) -> list[int | None]:
-    """The index of each text's level. If two levels are spellings of one value, only an exact match counts."""
-    keys = [spelling_key(level) for level in levels]
-    repeats = Counter(keys)
-    by_key = {key: index for index, key in enumerate(keys) if repeats[key] == 1}
-    exact = {level: index for index, level in enumerate(levels)}
-    truths = truth_values(levels)
-    by_truth = {truth: index for index, truth in enumerate(truths)} if truths in ([False, True], [True, False]) else {}
-    return [
-        exact.get(text, by_key.get(spelling_key(text), by_truth.get(truth)))
-        for text, truth in zip(texts, truth_values(texts), strict=True)
-    ]
-
-
-def merged_spellings(counts: Counter[str]) -> Counter[str]:
-    """Add up the rows of each value under its most frequent spelling. 1.0 is written as 1."""
-    spellings: dict[str, str] = {}
-    merged: Counter[str] = Counter()
-    for text, rows in counts.most_common():
-        short = re.sub(r"^(-?[0-9]+)\.0+$", r"\1", text)
-        merged[spellings.setdefault(spelling_key(text), short)] += rows
-    return merged
-
-
-def truth_values(texts: Sequence[str]) -> list[bool | None]:
-    """True for texts such as yes, TRUE and 1; None for those that are not boolean."""
-    truths: list[bool | None] = typed("boolean", pa.array(texts, pa.string()))[0].to_pylist()
-    return truths
 
 
 def in_r_order(levels: Iterable[str]) -> tuple[str, ...]:

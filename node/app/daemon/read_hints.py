@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
 from node.base.ports import StateReader
-from node.base.read_hints import as_options, describe_inapplicable
+from node.base.read_hints import LEGACY_MATCHING, as_options, describe_inapplicable
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
@@ -51,7 +51,9 @@ async def _earlier_hints(
         # A damaged record of another job must not block this one.
         with suppress(LearnerError):
             if (selection := await rows.selection(id_)) is not None:
-                return selection.path if isinstance(selection, FileCommitment) else selection.data, selection.read_as
+                data = selection.path if isinstance(selection, FileCommitment) else selection.data
+                # A new approval has a new row count, so it needn't keep the earlier rule.
+                return data, tuple(hint for hint in selection.read_as if hint != LEGACY_MATCHING)
     return "", ()
 
 

@@ -151,9 +151,14 @@ class ApprovedRows:
         selection = await self.selection(job)
         return () if selection is None else selection.read_as
 
-    async def study_path(self, study: Digest, approved: Digest) -> Path:
-        """The table that this member approved for a study, given its commitment. Raises `LearnerError`, `OSError`."""
-        return await asyncio.to_thread(self._path, study, approved, "study")
+    async def study_table(self, study: Digest, approved: Digest) -> tuple[Path, tuple[str, ...]]:
+        """The table that this member approved for a study, given its commitment, and the hints that its record implies.
+
+        Raises `LearnerError`, `OSError`.
+        """
+        path = await asyncio.to_thread(self._path, study, approved, "study")
+        selection = await asyncio.to_thread(read_selection, self._folder.approvals, study, approved)
+        return path, () if selection is None else selection.read_as
 
     async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
         """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.crypto import digest
+from node.base.read_hints import LEGACY_MATCHING
 from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.programs.data_folder import scan
@@ -23,6 +24,9 @@ SALT_BYTES = 32
 FOLDERS_CACHED_MAX = 64
 WITH_HINTS = "with_hints"
 """The key under which a record with hints is nested. A release that would ignore them then fails to read it."""
+MATCHING = "matching"
+"""The key for the version of the rule that matches categories and missing codes. Records before 0.5.0 lack it."""
+MATCHING_VERSION = 2
 
 _folder_digests: dict[bytes, bytes] = {}
 """The digests of folders' contents, by the digest of their files' metadata. Every round checks its folder again."""
@@ -95,6 +99,7 @@ def changes_rows(read_as: Sequence[str]) -> bool:
 
 def encode_record(content: Mapping[str, Any]) -> bytes:
     """The file that records an approval's data."""
+    content = {**content, MATCHING: MATCHING_VERSION}
     return json.dumps({WITH_HINTS: content} if changes_rows(content["read_as"]) else content).encode()
 
 
@@ -107,4 +112,4 @@ def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:
 def parse_lists(content: Mapping[str, Any]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The notes and the hints in a record; files from older versions have none. Raises `TypeError`."""
     notes, read_as = (tuple(map(str, content.get(name, ()))) for name in ("notes", "read_as"))
-    return notes, read_as
+    return notes, read_as if MATCHING in content else (*read_as, LEGACY_MATCHING)

@@ -2,6 +2,7 @@
 
 import numpy as np
 
+from node.learning.data.advice import examples_of, rows_have
 from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Categorical
@@ -85,10 +86,14 @@ def coded_differently(recipe: Recipe, rows: Rows) -> dict[str, str]:
 def notes_on_unseen(preprocessing: Preprocessing, rows: Rows) -> list[str]:
     """Count the rows whose category in an open column is neither declared nor was added in training."""
     notes = []
-    for name, undeclared in rows.undeclared.items():
-        codes, known = rows.codes[name], [undeclared.code_of(category) for category in preprocessing.categories[name]]
-        if unseen := np.count_nonzero((codes >= undeclared.first_code) & ~np.isin(codes, known)):
-            notes.append(f"column {name}: {rows_have(unseen)} a category that the model does not know, and ignores")
+    for column in preprocessing.recipe.columns:
+        if isinstance(column, Categorical) and column.name in rows.undeclared:
+            known = (*column.categories, *preprocessing.categories[column.name])
+            if unseen := rows.counts_except(column, known):
+                notes.append(
+                    f"column {column.name}: {rows_have(sum(unseen.values()))} a category that the model does not know, "
+                    f"and ignores{examples_of(unseen, known)}"
+                )
     return notes
 
 
@@ -97,8 +102,3 @@ def max_growth(recipe: Recipe) -> int:
     first_layer = recipe.model.hidden[0] if isinstance(recipe.model, Perceptron) else max(1, len(recipe.classes))
     limits = limits_of(recipe.model)
     return first_layer * min(limits.per_column * len(open_columns(recipe)), limits.per_member)
-
-
-def rows_have(count: int | np.integer) -> str:
-    """The start of a note about this many rows."""
-    return "1 row has" if count == 1 else f"{count:,} rows have"

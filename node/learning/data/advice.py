@@ -1,19 +1,38 @@
-"""Words the remedy for cells that a label or a boolean column does not allow. Errors may end up in logs."""
+"""Words the notes and remedies for cells that a column does not allow. They may end up in logs."""
 
 import json
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 
 from node.tables import is_customary_code, typed
+from node.tables.matcher import differing_in_zeros
 from node.tables.read_as import parse_number
 from node.tables.value_labels import is_nonresponse, why_coded_differently
 
 SHOWN_ROWS_MIN: Final = 5
 """Errors quote an unknown category only if it has this many rows. A rarer value could identify a person."""
 _SHOWN_CLASSES_MAX: Final = 20
+_EXAMPLES_MAX: Final = 3
+_EXAMPLE_CHARACTERS_MAX: Final = 40
+
+
+def rows_have(count: int | np.integer) -> str:
+    """The start of a note about this many rows."""
+    return "1 row has" if count == 1 else f"{count:,} rows have"
+
+
+def examples_of(rows: Mapping[str, int], categories: Sequence[str] = ()) -> str:
+    """The end of a note about values, given their `rows`: the most common, and how they differ from `categories`."""
+    common = sorted((text for text in rows if rows[text] >= SHOWN_ROWS_MIN), key=lambda text: (-rows[text], text))
+    quoted = ", ".join(repr(text[:_EXAMPLE_CHARACTERS_MAX]) for text in common[:_EXAMPLES_MAX])
+    examples = f", such as {quoted}" if quoted else ""
+    if differing_in_zeros(rows, categories):
+        examples += " (some differ from a category only in leading zeros or trailing zeros, which spreadsheets remove)"
+    return examples
 
 
 def codes_among(invalid: Collection[str], valid: Collection[str]) -> list[str]:
@@ -44,7 +63,7 @@ def advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str,
     """Say what to do, given the row counts of the values that the job lacks, and the `classes` that are `used`."""
     codes = codes_among(unlisted, used)
     others = {name: rows for name, rows in unlisted.items() if name not in codes}
-    if recoding := _advice_on_recoding(label, classes, others, used, _quotable(codes, unlisted)):
+    if recoding := _advice_on_recoding(label, classes, others, used):
         exclusion = f". Also exclude the rows with a missing code: {missing_options(label, codes, unlisted)}"
         return recoding + (exclusion if codes else "")
     advice = advice_on_codes(label, codes, unlisted)
@@ -57,25 +76,17 @@ def _quotable(codes: Sequence[str], rows: Mapping[str, int]) -> list[str]:
     return [code for code in codes if rows[code] >= SHOWN_ROWS_MIN and code.isprintable()][:_SHOWN_CLASSES_MAX]
 
 
-def _advice_on_recoding(
-    label: str, classes: Sequence[str], others: Mapping[str, int], used: Collection[str], codes: Sequence[str]
-) -> str:
+def _advice_on_recoding(label: str, classes: Sequence[str], others: Mapping[str, int], used: Collection[str]) -> str:
     """Empty unless the values are other names for the classes. As further classes, they would tell members apart."""
     truths = typed("boolean", pa.array([*classes, *others], pa.string()))[0].to_pylist()
     is_signed = len(classes) == 2 and {*others, *used} == {"-1", "1"}
     is_coded = not used and why_coded_differently(label, classes, others, is_labelled=False)
     if not others or not (None not in truths or is_signed or is_coded):
         return ""
-    advice = ". Your column probably has other names for these classes. Recode it with lepton data convert"
-    if others.keys() <= {"0", "1"} and set(by_truth := dict(zip(truths, classes, strict=False))) == {False, True}:
-        name, no, yes = (json.dumps(text, ensure_ascii=False) for text in (label, by_truth[False], by_truth[True]))
-        missing = f", missing = {json.dumps(codes, ensure_ascii=False)}" if codes else ""
-        return (
-            f'{advice}, whose --with file needs column.{name} = {{ map = {{ "0" = {no}, "1" = {yes} }}{missing} }}, or '
-            'in the query of a snapshot. Or ask the proposer to replace the classes with "0" and "1", which also match '
-            "the codes of an SPSS or Stata file"
-        )
-    return f"{advice}, or in the query of a snapshot"
+    return (
+        ". Your column probably has other names for these classes. Recode it with lepton data convert, or in the query "
+        "of a snapshot"
+    )
 
 
 def _advice_on_additions(label: str, classes: Sequence[str], unlisted: Mapping[str, int]) -> str:

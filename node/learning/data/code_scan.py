@@ -11,12 +11,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.learning.data.advice import codes_among
-from node.learning.data.parsing import is_example, parse_floats
+from node.learning.data.parsing import Matching, is_example, parse_floats
 from node.learning.data.table import checked_batches, open_columns
 from node.learning.spec.columns import Boolean, Categorical, Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
-from node.tables import SuspectedCode, as_text, describe_codes, fold, parse_read_as, plain, typed
+from node.tables import SuspectedCode, as_text, describe_codes, parse_read_as, plain, typed
+from node.tables.matcher import Matcher
 from node.tables.missing_codes import find_codes_in_counts
 from node.tables.read_as import parse_number
 
@@ -56,7 +57,7 @@ def _describe(recipe: Recipe, path: Path, read_as: Sequence[str]) -> str:
     names = {*numeric, *closed}
     for batch in checked_batches(path, opened.batches):
         table = pa.Table.from_batches([batch.cells])
-        table = table.filter(pa.array(is_example(recipe, table)))
+        table = table.filter(pa.array(is_example(recipe, table, Matching.of(opened, read_as))))
         for name in names:
             found = pc.value_counts(as_text(plain(table[name].combine_chunks())).drop_null())
             counts[name].update(dict(zip(*(field.to_pylist() for field in found.flatten()), strict=True)))
@@ -87,7 +88,7 @@ def _columns(recipe: Recipe) -> tuple[dict[str, Sequence[float | str]], dict[str
             numeric[column.name] = column.missing
         elif isinstance(column, Survival):
             numeric[column.name], closed[column.event] = (), ()
-        elif isinstance(column, Boolean | str):
+        elif isinstance(column, str) or (isinstance(column, Boolean) and not column.checkbox):
             closed[column if isinstance(column, str) else column.name] = ()
     if isinstance(recipe.label, Categorical):
         closed[recipe.label.name] = recipe.classes
@@ -98,12 +99,11 @@ def _invalid_codes(
     name: str, classes: Sequence[str], counts: Counter[str], nonresponses: Mapping[float, str]
 ) -> Iterator[SuspectedCode]:
     """The numeric codes among the values that are neither boolean nor one of the `classes`."""
-    listed, truths = set(map(fold, classes)), typed("boolean", pa.array(list(counts), pa.string()))[0].to_pylist()
+    names = Matcher(classes).spellings(list(counts))
+    truths = typed("boolean", pa.array(list(counts), pa.string()))[0].to_pylist()
     by_label = {label: code for code, label in nonresponses.items()}
     valid = {
-        text
-        for text, truth in zip(counts, truths, strict=True)
-        if truth is not None or {fold(text), text.removesuffix(".0")} & listed
+        text for text, own, truth in zip(counts, names, truths, strict=True) if truth is not None or own in classes
     }
     for text in codes_among(counts.keys() - valid, valid):
         if (code := by_label.get(text, parse_number(text))) is not None:

@@ -1,6 +1,6 @@
 """Loads a job's rows, from the columns that its recipe (training config) declares or with a program's `load_data`."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -13,10 +13,17 @@ from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 
 
-def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
-    """Read the rows in file order, with labels if `labelled`. Raises `LearnerError`."""
+def read_rows(
+    recipe: Recipe,
+    path: Path,
+    *,
+    labelled: bool,
+    read_as: Sequence[str] = (),
+    categories: Mapping[str, Sequence[str]] | None = None,
+) -> Rows:
+    """Read the rows in file order, with labels if `labelled`. See `table.read_rows`. Raises `LearnerError`."""
     if not recipe.uses_load_data:
-        rows = table.read_rows(recipe, path, labelled=labelled, read_as=read_as)
+        rows = table.read_rows(recipe, path, labelled=labelled, read_as=read_as, categories=categories)
         # Arrow's allocator would keep the memory that held the file's text, which NumPy and torch cannot reuse.
         pa.default_memory_pool().release_unused()
         return rows

@@ -4,11 +4,10 @@ Errors give the column and row number (the first row after the header is 1). The
 because they end up in logs.
 """
 
-import contextlib
 import shlex
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final, assert_never
 
 import numpy as np
@@ -16,26 +15,54 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
-from node.learning.data.advice import SHOWN_ROWS_MIN, advice_on_classes, advice_on_codes, codes_among, missing_options
+from node.base.read_hints import LEGACY_MATCHING
+from node.learning.data.advice import (
+    SHOWN_ROWS_MIN,
+    advice_on_classes,
+    advice_on_codes,
+    codes_among,
+    examples_of,
+    missing_options,
+    rows_have,
+)
 from node.learning.data.rows import MISSING, UNKNOWN, Codes, Floats, Mask, RowNumbers, Rows, transformed
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
-from node.learning.spec.columns import Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.ml.ports import LearnerError
-from node.tables import (
-    as_text,
-    boolean_aliases,
-    cause_of,
-    plain,
-    typed,
-    with_categories,
-)
+from node.tables import as_text, cause_of, plain, typed
+from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
+from node.tables.compact_dates import times_of
+from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
+from node.tables.numbers import parse_coded_numbers
 
-_EXACT_INTEGER_MAX: Final = float(1 << 53)
-"""Above this, float64 cannot represent every integer."""
+
+@dataclass(frozen=True, slots=True)
+class Matching:
+    """What matching needs to know beyond the recipe and the cells."""
+
+    legacy: Legacy = None
+    rounded: Collection[str] = ()
+    """See `tables.Rows.rounded`."""
+    categories: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """A trained model's categories, which include those that members added."""
+
+    @classmethod
+    def of(
+        cls, opened: tables.Rows, read_as: Sequence[str], categories: Mapping[str, Sequence[str]] | None = None
+    ) -> "Matching":
+        return cls("job" if LEGACY_MATCHING in read_as else None, opened.rounded, categories or {})
+
+    def matcher(self, declared: Categorical) -> Matcher:
+        listed = set(declared.categories)
+        added = [name for name in self.categories.get(declared.name, ()) if name not in listed]
+        return Matcher(declared.categories, declared.missing, added=added, legacy=self.legacy)
+
+
+_DEFAULT_MATCHING: Final = Matching()
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +72,14 @@ class _Column:
     name: str
     cells: pa.Array
     rows: RowNumbers
+    stored: pa.DataType
+    """The type in the file."""
+    matching: Matching
+
+    @classmethod
+    def of(cls, table: pa.Table, name: str, rows: RowNumbers, matching: Matching = _DEFAULT_MATCHING) -> "_Column":
+        stored = pa.float32() if name in matching.rounded else table[name].type
+        return cls(name, _normalize_cells(table[name]), rows, stored, matching)
 
     def reject_where(self, invalid: Any, reason: str) -> None:
         """Raise `LearnerError` for the first row in which `invalid` is true, if any."""
@@ -54,7 +89,13 @@ class _Column:
 
 
 def parse_rows(
-    recipe: Recipe, columns: Sequence[Column], table: pa.Table, rows: RowNumbers, *, labelled: bool = False
+    recipe: Recipe,
+    columns: Sequence[Column],
+    table: pa.Table,
+    rows: RowNumbers,
+    matching: Matching,
+    *,
+    labelled: bool = False,
 ) -> Rows:
     """Validate some of the recipe's columns in order, and then the label. Raises `LearnerError`."""
     numeric: dict[str, Floats] = {}
@@ -62,57 +103,56 @@ def parse_rows(
     undeclared: dict[str, Undeclared] = {}
     notes: list[str] = []
     for declared in columns:
-        column = _Column(declared.name, _normalize_cells(table[declared.name]), rows)
+        column = _Column.of(table, declared.name, rows, matching)
         if isinstance(declared, Numeric | Date):
             numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
             empty = bool(np.isnan(numeric[declared.name]).all())
         else:
-            if isinstance(declared, Categorical) and declared.open:
-                undeclared[declared.name], column_codes = _open_categories(declared, column)
-            elif isinstance(declared, Categorical):
-                column_codes = _categories(declared, column, recipe.privacy is not None)
+            if isinstance(declared, Categorical):
+                matched = _match_categories(declared, column)
+                if declared.open:
+                    undeclared[declared.name], column_codes = _open_categories(declared, matched)
+                else:
+                    column_codes = _categories(declared, column, matched, recipe.privacy is not None)
+                notes += _category_notes(declared, matched, column_codes)
             else:
-                column_codes = _booleans(column)
+                column_codes = _ticks(column) if declared.checkbox else _booleans(column)
             codes[declared.name] = column_codes
             empty = bool((column_codes == MISSING).all())
-            unknown = int((column_codes == UNKNOWN).sum())
-            if unknown:
-                affected = "1 row has" if unknown == 1 else f"{unknown} rows have"
-                notes.append(f"column {declared.name}: {affected} a category that is not in the recipe")
         if empty:
             notes.append(f"column {declared.name}: no values")
+        elif doubt := _checkbox_doubt(declared, column):
+            notes.append(f"column {declared.name}: {doubt}")
     labels = weights = None
     if labelled:
-        labels = _labels(recipe, table, rows)
+        labels = _labels(recipe, table, rows, matching, notes)
         if recipe.weight is not None:
-            weights = _weights(recipe, _Column(recipe.weight, _normalize_cells(table[recipe.weight]), rows))
+            weights = _weights(recipe, _Column.of(table, recipe.weight, rows))
     return Rows(len(rows), numeric, codes, labels, tuple(notes), weights=weights, undeclared=undeclared)
 
 
-def is_example(recipe: Recipe, table: pa.Table) -> Mask:
+def is_example(recipe: Recipe, table: pa.Table, matching: Matching) -> Mask:
     """Return a mask of the rows that have a label, and whose sample weight is not 0.
 
     The others are excluded before anything is counted, so that they cannot make a small group look large enough.
     """
     if recipe.weight is None:
-        return _has_label(recipe, table)
+        return _has_label(recipe, table, matching)
     is_weighted: Mask = parse_floats(_normalize_cells(table[recipe.weight]), ())[0] != 0
-    return _has_label(recipe, table) & is_weighted
+    return _has_label(recipe, table, matching) & is_weighted
 
 
-def _has_label(recipe: Recipe, table: pa.Table) -> Mask:
+def _has_label(recipe: Recipe, table: pa.Table, matching: Matching) -> Mask:
     """Return a mask of the rows whose label is neither empty nor a missing code. An invalid label counts as one."""
     if isinstance(label := recipe.label, Survival):
         return _has_time_and_event(label, table)
-    cells = _normalize_cells(table[recipe.label_name])
-    is_missing = np.asarray(cells.is_null())
+    column = _Column.of(table, recipe.label_name, np.empty(0, np.int64), matching)
+    is_missing = np.asarray(column.cells.is_null())
     if isinstance(label, Numeric) and label.missing:
-        values, invalid = parse_floats(cells, label.missing)
+        values, invalid = parse_floats(column.cells, label.missing, column.stored, matching.legacy)
         is_missing = np.isnan(values) & ~np.asarray(invalid)
-    elif isinstance(label, Categorical):
-        encoded = as_text(cells).dictionary_encode(null_encoding="encode")
-        is_code = (_match_texts(label, encoded.dictionary)[1] == MISSING) & np.asarray(encoded.dictionary.is_valid())
-        is_missing = is_missing | is_code[encoded.indices.to_numpy()]
+    elif isinstance(label, Categorical) and label.missing and _has_texts(column.cells):
+        is_missing = _match(label, column).codes == MISSING
     return ~is_missing
 
 
@@ -148,7 +188,7 @@ def _numbers(declared: Numeric, column: _Column) -> Floats:
 
 def _seconds(column: _Column) -> Floats:
     """Parse dates and times as whole seconds since 1970-01-01 in UTC."""
-    times, invalid = typed("time", column.cells)
+    times, invalid = times_of(column.cells)
     column.reject_where(
         invalid,
         "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty. For Excel serial numbers, "
@@ -160,7 +200,7 @@ def _seconds(column: _Column) -> Floats:
 
 def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:
     """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
-    values, invalid = parse_floats(column.cells, markers)
+    values, invalid = parse_floats(column.cells, markers, column.stored, column.matching.legacy)
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
     if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
@@ -170,94 +210,94 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
     return values
 
 
-def parse_floats(cells: pa.Array, markers: Sequence[float | str]) -> tuple[Floats, pa.Array]:
+def parse_floats(
+    cells: pa.Array, markers: Sequence[float | str], stored: pa.DataType | None = None, legacy: Legacy = None
+) -> tuple[Floats, pa.Array]:
     """Return the values, with NaN for missing and invalid cells, and a mask of the invalid ones."""
-    if _is_text(cells) and (texts := [marker for marker in markers if isinstance(marker, str)]):
-        cells = pc.if_else(pc.is_in(cells, pa.array(texts)), pa.scalar(None, pa.string()), cells)
-    elif pa.types.is_boolean(cells.type):
-        cells = cells.cast(pa.uint8())
-    numbers, invalid = typed("number", cells)
-    if _is_text(cells) and pc.any(invalid).as_py():
-        numbers, invalid = typed("number", tables.booleans_as_digits(cells))
-    values = _to_numpy(numbers, np.nan)
-    for marker in markers:
-        # The marker "999" must also match 999 in Parquet, and the 999.0 that pandas writes in columns with NaN.
-        with contextlib.suppress(ValueError), np.errstate(over="ignore"):
-            number = float(marker)
-            # Parquet may store the marker as float32, which rounds values such as -99.9.
-            values[(values == number) | (values == float(np.float32(number)))] = np.nan
-    return values, invalid
+    values, at, _ = parse_coded_numbers(cells, markers, stored or cells.type, legacy)
+    invalid = np.zeros(len(cells), np.bool_)
+    invalid[at] = True
+    return values, pa.array(invalid)
 
 
-def _categories(declared: Categorical, column: _Column, is_private: bool) -> Codes:
-    cells, codes = _match_categories(declared, column)
+@dataclass(frozen=True, slots=True)
+class _Matched:
+    """The cells of a categorical column, compared with the declared categories."""
+
+    codes: Codes
+    unknown: pa.Array
+    """The name of the category of each row whose code is `UNKNOWN`."""
+    respelled: Counter[str]
+    """The rows of each category that the file writes in another way, such as 1067 for 01067."""
+
+
+def _categories(declared: Categorical, column: _Column, matched: _Matched, is_private: bool) -> Codes:
     if declared.unknown == "refuse":
-        column.reject_where(codes == UNKNOWN, "the category is not in the recipe")
-    _require_known(declared, cells, codes, is_private)
-    return codes
+        column.reject_where(matched.codes == UNKNOWN, "the category is not in the recipe")
+    _require_known(declared, matched, is_private)
+    return matched.codes
 
 
-def _open_categories(declared: Categorical, column: _Column) -> tuple[Undeclared, Codes]:
-    cells, codes = _match_categories(declared, column)
-    is_unknown = codes == UNKNOWN
-    undeclared, codes[is_unknown] = number_undeclared(declared, cells.filter(pa.array(is_unknown)), UNKNOWN)
+def _open_categories(declared: Categorical, matched: _Matched) -> tuple[Undeclared, Codes]:
+    codes = matched.codes.copy()
+    undeclared, codes[matched.codes == UNKNOWN] = number_undeclared(declared, matched.unknown, UNKNOWN)
     return undeclared, codes
 
 
-def _match_categories(declared: Categorical, column: _Column) -> tuple[pa.Array, Codes]:
-    """Return the cells as text, and their codes among the declared categories."""
-    cells = column.cells
+def _match_categories(declared: Categorical, column: _Column) -> _Matched:
+    if not _has_texts(cells := column.cells):
+        raise LearnerError(f"Column {column.name} has type {cells.type}, but the recipe declares it as categorical.")
     if pa.types.is_floating(cells.type):
-        whole = pc.and_(pc.equal(cells, pc.floor(cells)), pc.less_equal(pc.abs(cells), _EXACT_INTEGER_MAX))
-        column.reject_where(pc.invert(whole).fill_null(False), "a numeric category must be an integer of at most 2^53")
-        cells = cells.cast(pa.int64())
-    if not _is_text(cells):
-        if not (pa.types.is_integer(cells.type) or pa.types.is_decimal(cells.type) or pa.types.is_boolean(cells.type)):
-            raise LearnerError(
-                f"Column {column.name} has type {cells.type}, but the recipe declares it as categorical."
-            )
-        cells = cells.cast(pa.string())
-    encoded = cells.dictionary_encode(null_encoding="encode")
-    texts, codes = _match_texts(declared, encoded.dictionary)
-    return texts.take(encoded.indices), codes[encoded.indices.to_numpy()]
+        column.reject_where(
+            pc.greater(pc.abs(cells), EXACT_INTEGER_MAX).fill_null(False),
+            "a floating-point category above 2^53 has lost digits; store the column as text or integers",
+        )
+    return _match(declared, column)
 
 
-def _match_texts(declared: Categorical, cells: pa.Array) -> tuple[pa.Array, Codes]:
-    """Like `_match_categories`, for a column's distinct texts."""
-    # pandas writes 12 as 12.0 in columns with NaN. Strip the ".0" unless "12.0" is itself declared.
-    declared_values = [*declared.categories, *declared.missing]
-    cells = with_categories(cells, declared_values)
-    whole = pc.replace_substring_regex(cells, r"^(-?[0-9]+)\.0+$", r"\1")
-    cells = pc.if_else(pc.is_in(cells, pa.array(declared_values, pa.string())), cells, whole)
-    if declared.missing:
-        cells = pc.if_else(pc.is_in(cells, pa.array(declared.missing)), pa.scalar(None, pa.string()), cells)
-    cells = _with_declared_booleans(declared, cells)
-    codes = _to_numpy(pc.index_in(cells, pa.array(declared.categories, pa.string())).cast(pa.float64()), UNKNOWN)
-    codes[cells.is_null().to_numpy(zero_copy_only=False)] = MISSING
-    return cells, codes.astype(np.int32)
+def _has_texts(cells: pa.Array) -> bool:
+    """Whether cells of this type can be categories."""
+    kinds = (pa.types.is_string, pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal, pa.types.is_boolean)
+    return any(is_kind(cells.type) for is_kind in kinds)
 
 
-def _with_declared_booleans(declared: Categorical, cells: pa.Array) -> pa.Array:
-    """Read 1 and 0 as true and false, or the reverse, whichever the recipe has."""
-    if not (aliases := boolean_aliases(declared.categories)):
-        return cells
-    texts = cells.to_pylist()
-    # In a column of 1 and 2, the 1 may mean either.
-    if "1" in aliases and "2" in texts:
-        return cells
-    return pa.array([text and aliases.get(tables.fold(text), text) for text in texts], pa.string())
+def _match(declared: Categorical, column: _Column) -> _Matched:
+    encoded, matcher = column.cells.dictionary_encode(), column.matching.matcher(declared)
+    texts = [text or "" for text in cell_texts(encoded.dictionary)]
+    indices, names = encoded.indices.fill_null(len(texts)).to_numpy(), matcher.spellings(texts)
+    known = {name: code for code, name in enumerate(declared.categories)} | dict.fromkeys(declared.missing, MISSING)
+    codes = np.array([*(known.get(name, UNKNOWN) for name in names), MISSING], np.int32)[indices]
+    respelled: Counter[str] = Counter()
+    for text, name, rows in zip(texts, names, np.bincount(indices).tolist(), strict=False):
+        if name != text and matcher.is_respelled(text, name):
+            respelled[name] += rows
+    return _Matched(codes, pa.array(names, pa.string()).take(indices[codes == UNKNOWN]), respelled)
 
 
-def _require_known(declared: Categorical, cells: pa.Array, codes: Codes, is_private: bool) -> None:
+def _category_notes(declared: Categorical, matched: _Matched, codes: Codes) -> list[str]:
+    notes = []
+    if matched.respelled:
+        notes.append(
+            f"column {declared.name}: {rows_have(matched.respelled.total())} another spelling of a category, and "
+            f"{'is' if matched.respelled.total() == 1 else 'are'} read as that category{examples_of(matched.respelled)}"
+        )
+    if (is_unknown := codes[matched.codes == UNKNOWN] == UNKNOWN).any():
+        counts = Counter(matched.unknown.filter(pa.array(is_unknown)).to_pylist())
+        notes.append(
+            f"column {declared.name}: {rows_have(counts.total())} a category that is not in the recipe"
+            + examples_of(counts, declared.categories)
+        )
+    return notes
+
+
+def _require_known(declared: Categorical, matched: _Matched, is_private: bool) -> None:
     """Reject a column of mostly unknown categories, which usually means that they are spelled differently."""
-    unknown = codes == UNKNOWN
-    if unknown.sum() < SHOWN_ROWS_MIN or 2 * unknown.sum() <= (codes != MISSING).sum():
+    unknown = len(matched.unknown)
+    if unknown < SHOWN_ROWS_MIN or 2 * unknown <= (matched.codes != MISSING).sum():
         return
-    counts = Counter(cells.filter(pa.array(unknown)).to_pylist())
-    common = [repr(text) for text, rows in counts.most_common(3) if rows >= SHOWN_ROWS_MIN]
     raise LearnerError(
         f"Column {declared.name}: most rows have categories that are not in the recipe"
-        + (f", such as {', '.join(common)}" if common else "")
+        + examples_of(Counter(matched.unknown.to_pylist()), declared.categories)
         + f". Expected {', '.join(map(repr, declared.categories[:3]))}"
         + (f" and {len(declared.categories) - 3} more" if len(declared.categories) > 3 else "")
         + ". Map them with lepton data convert. If they are new categories, a job must list them"
@@ -277,13 +317,26 @@ def _booleans(column: _Column) -> Codes:
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
 
 
+def _ticks(column: _Column) -> Codes:
+    values, invalid = ticks(column.cells)
+    column.reject_where(invalid, "a checkbox must be empty, yes or no, or have one kind of mark, such as 1 or x")
+    return np.where(values, BOOLEAN_CATEGORIES.index("true"), BOOLEAN_CATEGORIES.index("false")).astype(np.int32)
+
+
+def _checkbox_doubt(declared: Column, column: _Column) -> str:
+    """Say so if the job and the file seem to mean different things by an empty cell."""
+    if isinstance(declared, Boolean) and declared.checkbox:
+        return count_marks(column.cells).doubt
+    return UNDECLARED if len(column.cells) >= NOTED_ROWS_MIN and is_checkbox(column.name, column.cells) else ""
+
+
 def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
     """Parse the time and event columns as signed times, for the rows that have both.
 
     `rows` are the row numbers. Raises `LearnerError`.
     """
     table, rows = select_rows(table, rows, _has_time_and_event(label, table))
-    time, event = (_Column(name, _normalize_cells(table[name]), rows) for name in (label.name, label.event))
+    time, event = (_Column.of(table, name, rows) for name in (label.name, label.event))
     advice = "the time must be a duration, such as the days from diagnosis to the event or the last follow-up"
     times = _floats(time, (), advice)
     time.reject_where(
@@ -304,20 +357,22 @@ def _has_time_and_event(label: Survival, table: pa.Table) -> Mask:
     return np.asarray(pc.and_(time, event))
 
 
-def _labels(recipe: Recipe, table: pa.Table, rows: np.ndarray[Any, Any]) -> Floats:
-    """Parse the label of rows that `is_example` kept."""
-    column = _Column(recipe.label_name, _normalize_cells(table[recipe.label_name]), rows)
+def _labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching, notes: list[str]) -> Floats:
+    """Parse the label of rows that `is_example` kept, and add to the `notes`."""
+    column = _Column.of(table, recipe.label_name, rows, matching)
     match recipe.label:
         case Survival():
             values = survival_labels(recipe.label, table, rows)
         case Numeric():
             values = _numbers(recipe.label, column)
         case Categorical():
-            undeclared, codes = _open_categories(recipe.label, column)
+            matched = _match_categories(recipe.label, column)
+            undeclared, codes = _open_categories(recipe.label, matched)
             if (is_unknown := (codes < 0) | (codes >= len(recipe.classes))).any():
                 used = [recipe.classes[code] for code in np.unique(codes[~is_unknown])]
                 advice = advice_on_classes(column.name, recipe.classes, undeclared.counts(codes), used)
                 column.reject_where(is_unknown, f"the label must be one of {format_names(recipe.classes)}{advice}")
+            notes += _category_notes(recipe.label, matched, codes)
             values = codes.astype(np.float64)
         case str():
             values = _floats(column, [], "the label must be 0 or 1, or the recipe must list its classes")

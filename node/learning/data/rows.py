@@ -86,6 +86,14 @@ class Rows:
         declared = categories_of(column)
         return declared.index(category) if category in declared else self.undeclared[column.name].code_of(category)
 
+    def counts_except(self, column: Categorical, known: Collection[str]) -> dict[str, int]:
+        """Count the rows of each declared or undeclared category that is not among the `known` ones."""
+        codes, undeclared = self.codes[column.name], self.undeclared.get(column.name)
+        names = (*column.categories, *(() if undeclared is None else undeclared.names))
+        counts = np.bincount(codes[codes >= 0], minlength=len(names)).tolist()
+        excluded = {self.code_of(column, category) for category in known}
+        return {name: counts[code] for code, name in enumerate(names) if counts[code] and code not in excluded}
+
     def part(self, selection: Sequence[int] | np.ndarray[Any, Any]) -> "Rows":
         """Return the rows at these indices, without the notes."""
         selection = np.asarray(selection, np.int64)

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from node import tables
 from node.learning.data.holdout import held_out_mask
-from node.learning.data.parsing import is_example, parse_rows, select_rows
+from node.learning.data.parsing import Matching, is_example, parse_rows, select_rows
 from node.learning.data.rows import Codes, Mask, RowNumbers, Rows
 from node.learning.data.table import (
     checked_batches,
@@ -49,6 +49,7 @@ class _File:
     path: Path
     version: _Version
     opened: tables.Rows
+    matching: Matching
 
     def blocks(self, names: Collection[str]) -> Iterator[tuple[pa.Table, RowNumbers]]:
         """Yield the cells of these columns and their row numbers. Raises `LearnerError`."""
@@ -161,7 +162,7 @@ class StreamedRows:
         for cells, rows in self.file.kept_blocks({column.name for column in columns}, self.resident.kept):
             if start + len(rows) > self.resident.count:
                 raise self.file.changed()
-            yield slice(start, start + len(rows)), parse_rows(self.recipe, columns, cells, rows)
+            yield slice(start, start + len(rows)), parse_rows(self.recipe, columns, cells, rows, self.file.matching)
             start += len(rows)
         if start != self.resident.count:
             raise self.file.changed()
@@ -172,7 +173,8 @@ class StreamedRows:
 
 def read_or_stream(recipe: Recipe, path: Path, split_key: bytes, read_as: Sequence[str] = ()) -> Rows | StreamedRows:
     """Validate the labelled rows, and load them if they are few. Raises `LearnerError`."""
-    file = _File(path, _version_of(path), open_columns(recipe, path, labelled=True, read_as=read_as))
+    version, opened = _version_of(path), open_columns(recipe, path, labelled=True, read_as=read_as)
+    file = _File(path, version, opened, Matching.of(opened, read_as))
     if file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
         rows = collect_rows(recipe, path, file.opened, labelled=True, read_as=read_as)
         _release_memory()
@@ -199,7 +201,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
     # The only note on such a column is that it is empty, which all blocks must agree on.
     notes_of: dict[str, tuple[str, ...]] = {}
     for block in file.blocks(file.opened.names):
-        masks.append(is_example(recipe, block[0]))
+        masks.append(is_example(recipe, block[0], file.matching))
         if not masks[-1].any():
             continue
         cells, rows = select_rows(*block, masks[-1])
@@ -208,7 +210,7 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
             chunks.append(_compressed(cells[name].combine_chunks()))
         for column in tuple(valid):
             try:
-                notes = parse_rows(recipe, [column], cells, rows).notes
+                notes = parse_rows(recipe, [column], cells, rows, file.matching).notes
                 notes_of[column.name] = notes_of.get(column.name, notes) and notes
             except LearnerError:
                 valid.remove(column)
@@ -222,20 +224,20 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
         elif isinstance(column, Numeric | Date):
             # Which of several errors comes first depends on the whole column.
             whole = pa.concat_tables(cells for cells, _ in file.kept_blocks([column.name], is_labelled))
-            parse_rows(recipe, [column], whole, rows)
+            parse_rows(recipe, [column], whole, rows, file.matching)
             raise file.changed()
         else:
-            parsed = parse_rows(recipe, [column], _restored(kept, [column.name]), rows)
+            parsed = parse_rows(recipe, [column], _restored(kept, [column.name]), rows, file.matching)
             all_notes += parsed.notes
             undeclared |= parsed.undeclared
             codes[column.name] = _narrowed(parsed.codes[column.name], len(getattr(column, "categories", ())))
             if column.name not in label_columns(recipe):
                 del kept[column.name]
-    labelled = parse_rows(recipe, (), _restored(kept, label_columns(recipe)), rows, labelled=True)
+    labelled = parse_rows(recipe, (), _restored(kept, label_columns(recipe)), rows, file.matching, labelled=True)
     resident = replace(
         labelled,
         codes=codes,
-        notes=tuple(all_notes),
+        notes=(*all_notes, *labelled.notes),
         reading=file.opened.notes,
         undeclared=undeclared,
         value_labelled=frozenset(file.opened.value_labels),

@@ -3,7 +3,7 @@
 `parsing` converts the cells. This module runs in the worker and in commands, never in the daemon.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,9 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
-from node.learning.data.parsing import format_names, is_example, parse_rows, select_rows
+from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Mask, RowNumbers, Rows
-from node.learning.spec.columns import Categorical, Survival
+from node.learning.spec.columns import Boolean, Categorical, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
 from node.tables import (
@@ -28,15 +28,23 @@ from node.tables import (
     to_canonical_type,
     typed,
 )
+from node.tables.matching import match_names
 
 
-def read_rows(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> Rows:
+def read_rows(
+    recipe: Recipe,
+    path: Path,
+    *,
+    labelled: bool,
+    read_as: Sequence[str] = (),
+    categories: Mapping[str, Sequence[str]] | None = None,
+) -> Rows:
     """Read the rows in file order, with labels if `labelled`, which excludes rows that have none, or weight 0.
 
-    Raises `LearnerError`.
+    For a trained model, pass its `categories`, which include those that members added. Raises `LearnerError`.
     """
     opened = open_columns(recipe, path, labelled=labelled, read_as=read_as)
-    return collect_rows(recipe, path, opened, labelled=labelled, read_as=read_as)
+    return collect_rows(recipe, path, opened, labelled=labelled, read_as=read_as, categories=categories)
 
 
 def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumbers]:
@@ -70,6 +78,13 @@ def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequenc
         raise LearnerError(
             f"{path.name} is missing the {noun} {format_names(missing_columns)}, which the recipe requires."
         )
+    coded = [name for name, _ in parse_read_as(read_as).missing]
+    checkboxes = [column.name for column in recipe.columns if isinstance(column, Boolean) and column.checkbox]
+    for name in match_names(checkboxes, coded).values():
+        raise LearnerError(
+            f"Column {name} is a checkbox, in which a missing value would count as no. Remove its --missing option, "
+            "and correct those cells or remove their rows."
+        )
     return opened
 
 
@@ -94,15 +109,22 @@ def label_columns(recipe: Recipe) -> list[str]:
 
 
 def collect_rows(
-    recipe: Recipe, path: Path, opened: tables.Rows, *, labelled: bool, read_as: Sequence[str] = ()
+    recipe: Recipe,
+    path: Path,
+    opened: tables.Rows,
+    *,
+    labelled: bool,
+    read_as: Sequence[str] = (),
+    categories: Mapping[str, Sequence[str]] | None = None,
 ) -> Rows:
     """Load and validate all rows from `open_columns`. Raises `LearnerError`."""
     table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
-    kept = is_example(recipe, table) if labelled else np.ones(len(rows), np.bool_)
+    matching = Matching.of(opened, read_as, categories)
+    kept = is_example(recipe, table, matching) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
-    parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), labelled=labelled)
+    parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), matching, labelled=labelled)
     parsed = replace(
         parsed,
         reading=opened.notes,

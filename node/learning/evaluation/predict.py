@@ -63,7 +63,7 @@ def predict(
     """
     preprocessing, _ = model = _open(file)
     recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
-    rows = read_rows(recipe, data, labelled=False, read_as=read_as)
+    rows = read_rows(recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
     for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
@@ -153,7 +153,7 @@ def _are_arrays(outputs: Sequence[Any]) -> bool:
 def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
     """Return matching lists (labels, probabilities), for a model with a 0/1 label. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
-    rows = read_rows(preprocessing.recipe, data, labelled=True)
+    rows = read_rows(preprocessing.recipe, data, labelled=True, categories=preprocessing.categories)
     assert rows.labels is not None, "the model has a 0/1 label"
     outputs = backend_for(preprocessing.recipe).outputs((preprocessing, parameters), rows)
     return [int(label) for label in outputs.labels], outputs.predictions.tolist()

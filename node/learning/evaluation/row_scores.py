@@ -25,7 +25,8 @@ def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_a
     recipe = preprocessing.recipe
     target_of(recipe)
     if split is None:
-        rows = read_rows(recipe.model_copy(update={"weight": None}), data, labelled=True, read_as=read_as)
+        unweighted = recipe.model_copy(update={"weight": None})
+        rows = read_rows(unweighted, data, labelled=True, read_as=read_as, categories=preprocessing.categories)
         notes = (*check_inputs(preprocessing, rows, ()), *rows.reading, *rows.notes)
     else:
         rows, notes = read_rows(recipe, data, labelled=True, read_as=split.read_as), ()

@@ -63,7 +63,8 @@ def report_on(
     recipe = preprocessing.recipe
     if split is None:
         # Metrics are unweighted, so a test file needs no weight column.
-        rows = read_rows(recipe.model_copy(update={"weight": None}), data, labelled=True, read_as=read_as)
+        unweighted = recipe.model_copy(update={"weight": None})
+        rows = read_rows(unweighted, data, labelled=True, read_as=read_as, categories=preprocessing.categories)
     else:
         rows, is_held_out, all_groups = read_approved(recipe, data, split, read_as)
     # An older model's program was never checked, and cannot be changed.

@@ -4,10 +4,10 @@ Each column is one input of shape (rows, 1). A run fails on any value that `read
 """
 
 import math
-import re
 from typing import Final
 
 import numpy as np
+import pyarrow as pa
 from onnx import TensorProto, helper
 
 from node.learning.data.dates import DAY_S, EPOCH_WEEKDAY, HOUR_S
@@ -15,7 +15,8 @@ from node.learning.export.onnx_graph import Graph
 from node.learning.spec.columns import Boolean, Categorical, Date, DatePart, Numeric
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.preprocessing import Preprocessing
-from node.tables import DATABASE_NULLS, MISSING_MARKERS, boolean_aliases, category_patterns, fold, literal, padded
+from node.tables import DATABASE_NULLS, MISSING_MARKERS, fold, literal, padded
+from node.tables.matcher import Matcher, stored_forms
 
 MISSING, _AMBIGUOUS, _UNKNOWN = -1, -2, -3
 """Codes for strings that match no category. Category codes start at 0."""
@@ -28,8 +29,7 @@ def numbers(graph: Graph, column: Numeric) -> str:
     _declare(graph, column.name, TensorProto.DOUBLE)
     values = column.name
     for marker in column.numeric_markers:
-        # A Parquet file may store the marker as float32.
-        for number in sorted({marker, _as_float32(marker)}):
+        for number in sorted(stored_forms(marker, pa.float64())):
             is_marker = graph.add("Equal", [values, graph.constant(number)])
             values = graph.add("Where", [is_marker, graph.constant(math.nan), values])
     graph.reject(
@@ -69,12 +69,12 @@ def category_codes(
 
 
 def booleans(graph: Graph, column: Boolean) -> str:
-    """Add a boolean input, and return its values: 1, 0 or NaN."""
+    """Add a boolean input, and return its values: 1, 0 or NaN. In a checkbox, NaN means 0."""
     _declare(graph, column.name, TensorProto.DOUBLE)
     zero, one = (graph.add("Equal", [column.name, graph.constant(number)]) for number in (0, 1))
     is_valid = graph.add("Or", [graph.add("Or", [zero, one]), graph.add("IsNaN", [column.name])])
     graph.reject(graph.add("Not", [is_valid]), f"Column {column.name}: a value is not 1, 0 or NaN.")
-    return column.name
+    return graph.add("Where", [one, graph.constant(1), graph.constant(0)]) if column.checkbox else column.name
 
 
 def date_parts(graph: Graph, column: Date) -> list[str]:
@@ -118,32 +118,21 @@ def _declare(graph: Graph, name: str, kind: int) -> None:
 
 def _patterns_of(column: Categorical, added: dict[str, int]) -> list[tuple[str, int]]:
     """(RE2 pattern, code) in the order in which `table.read_rows` tries them. The last one matches the rest."""
-    declared_values = [*column.categories, *column.missing]
-    codes = [*range(len(column.categories)), *(MISSING for _ in column.missing)]
-    declared = {text.casefold() for text in declared_values}
+    declared = {text.casefold() for text in (*column.categories, *column.missing)}
     missing_patterns, ambiguous_patterns = (
         [literal(text) for text in sorted(texts) if text.casefold() not in declared]
         for texts in (DATABASE_NULLS, MISSING_MARKERS)
     )
-    # pandas writes the category 12 as 12.0 in columns with missing values.
-    integers = [
-        (text, code) for text, code in zip(declared_values, codes, strict=True) if re.fullmatch("-?[0-9]+", text)
-    ]
-    known = {**added, **dict(zip(declared_values, codes, strict=True))}
-    aliases = [(text, known[name]) for text, name in boolean_aliases(column.categories).items() if name in known]
+    codes = added | {name: code for code, name in enumerate(column.categories)} | dict.fromkeys(column.missing, MISSING)
+    matcher = Matcher(column.categories, column.missing, added=list(added))
+    # No member adds a marker, but one may have added another spelling of it, such as nA.
+    declared_patterns, other_patterns = (
+        [(pattern, codes[name]) for pattern, name in patterns] for patterns in matcher.patterns()
+    )
     return [
         (padded("|".join(["", *missing_patterns])), MISSING),
-        *zip(category_patterns(declared_values), codes, strict=True),
-        *((padded(rf"{text}\.0+"), code) for text, code in integers),
-        *((category_patterns([text])[0], code) for text, code in aliases),
-        *((padded(rf"{text}\.0+"), code) for text, code in aliases if text.isdigit()),
+        *declared_patterns,
         (padded("|".join(ambiguous_patterns)), _AMBIGUOUS),
-        *((category_patterns([text])[0], code) for text, code in added.items()),
-        *((padded(rf"{text}\.0+"), code) for text, code in added.items() if re.fullmatch("-?[0-9]+", text)),
+        *other_patterns,
         ("(?s:.*)", _UNKNOWN),
     ]
-
-
-def _as_float32(number: float) -> float:
-    """Round a number to float32, unless it would overflow."""
-    return float(np.float32(number)) if abs(number) <= float(np.finfo(np.float32).max) else number

@@ -154,12 +154,12 @@ def test_a_table_with_one_row_per_patient_has_no_repeating_person(tmp_path):
 
 def test_a_code_that_matches_no_cell_gets_a_note(tmp_path):
     path = csv(tmp_path, "x", ["1,5", "999,9", "refused", "-9"])
-    hints = [f"missing=x={code}" for code in ("999.9", "refused", "-9", "998", "Refused")]
+    hints = [f"missing=x={code}" for code in ("999.9", "refused", "-9", "998", "declined")]
 
     notes = open_rows(file_source(path), read_as=parse_read_as(hints)).notes
 
     assert [note for note in notes if "missing" in note] == [
         "read as missing in x: 999.9, refused, -9",
         "no cell of x is '998', so declaring it as missing has no effect",
-        "no cell of x is 'Refused', so declaring it as missing has no effect",
+        "no cell of x is 'declined', so declaring it as missing has no effect",
     ]

@@ -79,7 +79,7 @@ def test_job_approval_accepts_new_categories(tmp_path, name, categories, values)
     assert summarize(job(name, categories), table(tmp_path, name, values))[0]["outside"] == {}
 
 
-@pytest.mark.parametrize("values", [["N", "Y"], ["false", "true"], {0: "[0] no", 1: "[1] yes"}])
+@pytest.mark.parametrize("values", [["No, never", "Yes, once"], {0: "[0] no", 1: "[1] yes"}])
 def test_job_approval_stops_before_other_spellings_of_yes_and_no_become_categories(tmp_path, values):
     outside = summarize(job("married", ["No", "Yes"]), table(tmp_path, "married", values))[0]["outside"]
 

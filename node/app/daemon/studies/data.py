@@ -239,11 +239,11 @@ class StudyData:
     async def _approved_table(self, study: StudyView) -> Table:
         choices = await asyncio.to_thread(self.choices, study)
         try:
-            path = await self._rows.study_path(study.id, self._approved(study))
+            path, implied = await self._rows.study_table(study.id, self._approved(study))
         except LearnerError as error:
             raise AnalyticsError(str(error)) from error
         await self._require_no_budget(path)
-        return _table(study, path, choices)
+        return _table(study, path, replace(choices, read_as=(*choices.read_as, *implied)))
 
     async def _require_no_budget(self, path: Path) -> None:
         try:

@@ -80,7 +80,7 @@ def test_a_recipe_with_both_forms_keeps_them_apart(tmp_path):
 
 def test_other_boolean_spellings_are_not_suggested_as_classes(tmp_path):
     with pytest.raises(LearnerError, match=r"Recode it .* or in the query") as error:
-        read(tmp_path, job({"kind": "numeric", "name": "x"}, categorical("y", "no", "yes")), TRUTHS)
+        read(tmp_path, job({"kind": "numeric", "name": "x"}, categorical("y", "0. no", "1. yes")), TRUTHS)
 
     assert "categories" not in str(error.value)
 

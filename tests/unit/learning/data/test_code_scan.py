@@ -2,15 +2,12 @@
 
 import json
 import re
-import shlex
 
 import numpy as np
 import pyarrow as pa
 import pytest
 from pyarrow import csv, parquet
-from typer.testing import CliRunner
 
-from node.cli.main import lepton
 from node.learning.data import code_scan
 from node.learning.data.code_scan import naming_all_codes
 from node.learning.data.codes import suspected_codes
@@ -86,20 +83,14 @@ def test_a_column_with_too_many_values_is_skipped(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("code", [-9, 7])
-def test_both_remedies_for_digits_against_no_and_yes_work(tmp_path, code):
+def test_digits_against_no_and_yes_need_only_their_code_declared(tmp_path, code):
     path, recipe = write(tmp_path / "rows.csv", death=[code] * 6), recipe_of(["No", "Yes"])
-    conversions, converted = tmp_path / "conversions.toml", tmp_path / "converted.csv"
 
     message = error_of(recipe, path)
-    conversions.write_text(re.search(r"column\.\S+ = \{.*\}", message)[0])
-    command = f"data convert {shlex.quote(str(path))} --with {shlex.quote(str(conversions))} --out"
-    done = CliRunner().invoke(lepton, [*shlex.split(command), str(converted)])
 
-    assert done.exit_code == 0, repr(done.exception)
     assert "to add" not in message
     assert hints_in(message) == [f"missing=death={code}"]
-    for job, file in ((recipe, converted), (recipe_of(["0", "1"]), path)):
-        assert read_rows(job, file, labelled=True, read_as=hints_in(message)).labels.tolist() == [0, 1] * 97
+    assert read_rows(recipe, path, labelled=True, read_as=hints_in(message)).labels.tolist() == [0, 1] * 97
 
 
 @pytest.mark.parametrize(

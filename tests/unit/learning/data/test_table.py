@@ -214,7 +214,6 @@ def test_unknown_categories_are_refused_where_the_recipe_is_strict(tmp_path):
     [
         ("age", pa.array([[1]])),
         ("sex", pa.array([[1]])),
-        ("sex", pa.array([1.5])),
         ("sex", pa.array([1e300])),
         ("sex", pa.array([np.inf])),
         ("pain", pa.array([[1]])),
