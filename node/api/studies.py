@@ -326,10 +326,12 @@ class Studies:
 
     async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
         session = self._session
-        if (await session.client.status())["protocol"] < studies.STUDIES_SINCE:
+        if (protocol := (await session.client.status())["protocol"]) < studies.STUDIES_SINCE:
             raise InvalidArgument(
                 f"a study needs protocol version {studies.STUDIES_SINCE}; to adopt it, run: lepton network upgrade"
             )
+        if problem := study.plan.why_too_new(protocol):
+            raise InvalidArgument(problem)
         members = [OrgId(org) for org in await session.require_members([*study.owners, *study.analysts])]
         terms = study.terms(members, session.settings.org_id, None if amends is None else parse_digest(amends, "study"))
         if refusal := studies.why_not_terms(terms, members, time_ms=time.time_ns() // 1_000_000):

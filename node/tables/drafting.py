@@ -4,7 +4,7 @@ The draft leaks information about the data, so it is written to a file and the o
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -42,6 +42,8 @@ class DraftColumn:
     """The file's description of the column."""
     value_labels: Mapping[float | str, str] = field(default_factory=dict)
     """The label of each code, if the cells are value labels."""
+    markers: Collection[str] = ()
+    """See `Rows.markers`."""
 
     @property
     def type(self) -> str:
@@ -75,7 +77,10 @@ def draft_columns(rows: Rows, progress: Any = lambda read_bytes: None) -> tuple[
     """
     if rows.broken is not None:
         raise TableError(f"row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it")
-    columns = {name: DraftColumn(name, meaning=rows.meanings.get(name, "")) for name in rows.names}
+    columns = {
+        name: DraftColumn(name, meaning=rows.meanings.get(name, ""), markers=rows.markers.get(name, ()))
+        for name in rows.names
+    }
     for batch in rows.batches:
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             _update_column(columns[name], plain(cells))

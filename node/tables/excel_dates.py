@@ -40,10 +40,16 @@ _RECENT_DATES: Final = (29_221, 51_501)
 """1980 to 2040."""
 
 
+def is_named_as_date(column: str) -> bool:
+    """Whether the name is like `birth_date` or `admitted`."""
+    name = " ".join(name_words(column))
+    return not _AMOUNT_NAME.search(name) and bool(_DATE_NAME.search(name) or _EVENT_NAME.search(name))
+
+
 def why_serial_dates(column: str, values: Floats) -> str:
     """The evidence that a numeric column holds serial dates; empty if it doesn't. Salaries have the same values."""
     name, values = " ".join(name_words(column)), values[values > 0]
-    if not len(values) or _AMOUNT_NAME.search(name) or not (_DATE_NAME.search(name) or _EVENT_NAME.search(name)):
+    if not len(values) or not is_named_as_date(column):
         return ""
     low, high = _ANY_DATES if _DATE_NAME.search(name) else _RECENT_DATES
     plausible = values[(values >= low) & (values <= high)]

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from node.tables.drafting import DraftColumn
+from node.tables.excel_dates import is_named_as_date
 from node.tables.matching import name_words
 from node.tables.typed import as_text, typed
 
@@ -20,6 +21,8 @@ KEY_DIGITS_MIN: Final = 8
 """Distinct integers that all have the same length, and at least this one, are keys such as account numbers."""
 CODE_DIGITS_MIN: Final = 5
 """Shorter numbers with leading zeros may be months or times of day."""
+REPEATED_SHARE_MIN: Final = 0.1
+"""Long amounts that are not round seldom repeat in this share of the rows."""
 LOOKUP_VALUES_MAX: Final = 32
 """An id with this few values, such as `store_id`, refers to a category."""
 
@@ -32,6 +35,28 @@ _PEOPLE: Final = frozenset(
 _RECORDS: Final = _PEOPLE | {"account", "household", "case", "record", "encounter", "order", "invoice", "policy", "row"}
 _CODE_WORDS: Final = frozenset({"zip", "zipcode", "postcode", "postalcode", "plz", "fips", "icd", "naics"})
 _COUNT_WORDS: Final = frozenset({"n", "num", "number", "count", "cnt", "qty", "quantity"})
+MEASUREMENT_WORDS: Final = frozenset(
+    {"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"}
+)
+_QUANTITY_WORDS: Final = MEASUREMENT_WORDS | {
+    *("amt", "price", "cost", "costs", "value", "total", "sum", "balance", "income", "salary", "revenue", "sales"),
+    *("turnover", "profit", "assets", "liabilities", "budget", "gdp", "cap", "population", "volume", "area", "size"),
+    *("usd", "eur", "gbp", "jpy", "cny", "krw", "idr", "inr", "vnd", "cents", "bytes", "seconds", "ms", "score"),
+    *("dose", "level", "grade", "weight", "height", "age", "years", "months", "days", "hours", "rate", "ratio"),
+}
+_LONG_CODE_WORDS: Final = _NUMBER_WORDS | {
+    "sku",
+    "ean",
+    "gtin",
+    "upc",
+    "barcode",
+    "isbn",
+    "ndc",
+    "npi",
+    "snomed",
+    "phone",
+}
+"""These name a code only if its numbers are long."""
 
 
 def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
@@ -55,7 +80,8 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     numbers = np.asarray(typed("integer", cells)[0].drop_null())
     digits = len(str(numbers.min())) if numbers.min() >= 0 and len(str(numbers.min())) == len(str(numbers.max())) else 0
     if is_unique:
-        return unique if digits >= KEY_DIGITS_MIN or _expected_repeats(numbers) >= REPEATS_MIN else ""
+        is_key = digits >= KEY_DIGITS_MIN and not _are_amounts(column.name, numbers)
+        return unique if is_key or _expected_repeats(numbers) >= REPEATS_MIN else ""
     is_grouped = np.count_nonzero(np.diff(numbers)) + 1 == distinct
     if digits >= CODE_DIGITS_MIN and is_grouped and int(numbers.max()) - int(numbers.min()) < 2 * distinct:
         return f"{distinct:,} serial numbers, each in consecutive rows"
@@ -64,6 +90,9 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
 
 def why_code(column: DraftColumn, cells: Any) -> str:
     """The evidence that an integer column holds codes, whose order and size mean nothing; empty if it doesn't."""
+    if _has_long_integers(column, cells):
+        is_round = pc.mean(pc.match_substring_regex(as_text(cells), r"000(\.0+)?$")).as_py() > 0.5
+        return "" if is_round or is_named_as_quantity(column.name) else "it has 19 or more digits"
     if column.type != "integer":
         return ""
     words = name_words(column.name)
@@ -71,13 +100,54 @@ def why_code(column: DraftColumn, cells: Any) -> str:
     if words and words[-1] in _CODE_WORDS | _ID_WORDS | {"code"} and not {"of", "in", "per", "by"} & set(words):
         return "by its name"
     has_zeros = pc.any(pc.match_substring_regex(as_text(cells), f"^0[0-9]{{{CODE_DIGITS_MIN - 1},}}$")).as_py()
-    return "it has leading zeros" if has_zeros else ""
+    return "it has leading zeros" if has_zeros else why_long_code(column, cells)
+
+
+def is_named_as_quantity(name: str) -> bool:
+    """Whether the name is like `dose_mg`, `total_assets` or `num_children`."""
+    words = name_words(name)
+    return is_named_as_count(name) or bool(_QUANTITY_WORDS.intersection(words[-1:])) or words[:1] == ["total"]
 
 
 def is_named_as_count(name: str) -> bool:
     """Whether the name is like `num_children`, `number_of_visits` or `visit_count`."""
     words = name_words(name)
     return bool(words) and (words[0] in _COUNT_WORDS or words[-1] in _COUNT_WORDS - _NUMBER_WORDS)
+
+
+def why_long_code(column: DraftColumn, cells: Any) -> str:
+    """The evidence that numbers of eight or more digits are codes. As float32, neighbouring ones would merge."""
+    if column.type != "integer" or (column.most or 0) < 10 ** (KEY_DIGITS_MIN - 1):
+        return ""
+    numbers = np.asarray(typed("integer", cells)[0].drop_null())
+    distinct, counts = np.unique(numbers[numbers != 0], return_counts=True)
+    is_long = distinct >= 10 ** (KEY_DIGITS_MIN - 1)
+    if len(distinct) < 2 or distinct[0] < 0 or 2 * np.count_nonzero(is_long) < len(distinct):
+        return ""
+    if _LONG_CODE_WORDS.intersection(name_words(column.name)[-1:]):
+        return "by its name"
+    # One frequent value may be a cap or a default.
+    repeats = counts.sum() - len(counts) - (counts.max() - 1)
+    if repeats < REPEATED_SHARE_MIN * len(numbers) or np.mean(distinct % 1000 == 0) > 0.5:
+        return ""
+    # Unix times are quantities too.
+    if is_named_as_quantity(column.name) or is_named_as_date(column.name):
+        return ""
+    if len(str(distinct[0])) == len(str(distinct[-1])):
+        return f"repeated numbers that all have {len(str(distinct[0]))} digits"
+    is_merged = len(np.unique(distinct.astype(np.float32))) < len(distinct)
+    is_few = len(distinct) < REPEATED_SHARE_MIN * len(numbers)
+    return "repeated long numbers, some of which differ only in their last digits" if is_merged and is_few else ""
+
+
+def _are_amounts(name: str, numbers: np.ndarray[Any, Any]) -> bool:
+    """Whether distinct numbers of one length are amounts. Keys are serial, uniform or clustered, and have no tails."""
+    if is_named_as_quantity(name):
+        return True
+    low, *inner, high = np.quantile(numbers.astype(np.float64), (0, 0.1, 0.3, 0.5, 0.7, 0.9, 1))
+    steps = np.diff(inner)
+    has_tails = inner[-1] - inner[0] < 0.65 * (high - low)
+    return bool(has_tails and steps.max() < 5 * steps.min() and steps.min() > inner[2] / 100)
 
 
 def _has_long_integers(column: DraftColumn, cells: Any) -> bool:

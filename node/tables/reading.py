@@ -60,6 +60,8 @@ class Rows:
     """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
     rounded: frozenset[str] = frozenset()
     """The columns of an SPSS, Stata or SAS file whose integers may have lost digits, because they are float32."""
+    markers: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """For each column, the texts such as `?` that are read as missing values."""
 
 
 def open_rows(
@@ -145,6 +147,7 @@ def open_rows(
         {names[name]: labels for name, labels in table.value_labels.items() if name in names},
         {names[name]: labels for name, labels in table.nonresponses.items() if name in names},
         frozenset(names[name] for name in table.rounded if name in names),
+        {new: tuple(notations[old].gaps) for old, new in names.items()},
     )
 
 

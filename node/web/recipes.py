@@ -158,7 +158,7 @@ def _column(column: Column, translate: Translations) -> tuple[str, str]:
             others = [translate("any others that members have")] if column.open else []
             return translate("categorical"), ", ".join((*column.categories, *others))
         case Boolean():
-            return translate("boolean"), ""
+            return translate("boolean"), translate("an empty cell means no") if column.checkbox else ""
         case Date():
             return translate("date"), ""
         case _:

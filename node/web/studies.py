@@ -74,6 +74,8 @@ async def _approval(member: Member, folder: Path, study: Study, org: str) -> dic
 def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
     if isinstance(column, CategoricalColumn):
         yield ", ".join(column.levels)
+        if column.checkbox:
+            yield translate("an empty cell means no")
     else:
         if column.resolution is not None:
             yield translate("resolution {step}", step=plain(column.resolution))

@@ -222,12 +222,13 @@ def _summarize(name: str, cells: Any, rows: Rows) -> _Column:
     kind = "text" if texts else "number" if (np.abs(numbers - np.rint(numbers)) > 0).any() else "integer"
     labels = rows.value_labels.get(name, {})
     info = DraftColumn(name, len(cells) - cells.null_count, cells.null_count, types=[kind], value_labels=labels)
+    info.markers = rows.markers.get(name, ())
     info.most = None if texts else float(np.nanmax(numbers))
     return _Column(info, cells, numbers, texts, *_levels(cells), rows.nonresponses.get(name, {}))
 
 
 def _checkbox(column: _Column) -> _Entry | None:
-    if not is_checkbox(column.info.name, column.cells):
+    if not is_checkbox(column.info.name, column.cells, column.info.markers):
         return None
     entry = CategoricalColumn(levels=_pair(column.counts) or ("no", "yes"), checkbox=True)
     comment = "a mark means yes, and an empty cell means no; if it means unknown, remove `checkbox`"

@@ -38,7 +38,7 @@ from node.tables import (
     open_rows,
     plain,
 )
-from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, Marks, count_marks, is_checkbox, ticks
+from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, UNKNOWN_MARKERS, Marks, count_marks, is_checkbox, ticks
 from node.tables.column_hints import describe_unmatched
 from node.tables.matcher import NO_CODE, Legacy, Matcher, cell_texts, differing_in_zeros
 from node.tables.matching import match_names
@@ -330,11 +330,18 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     texts = {
         name: (*column.levels, *(code for code in column.missing if as_number(code) is not None))
         for name, column in plan.columns.items()
-        if isinstance(column, CategoricalColumn) and not column.checkbox
+        if isinstance(column, CategoricalColumn)
     }
+    checkboxes = [name for name in texts if plan.categorical(name).checkbox]
+    texts |= dict.fromkeys(checkboxes, UNKNOWN_MARKERS)
     if source.kind in STATISTICAL_KINDS:
         # Only the file's reader sees both the codes and their labels.
         read_as = with_missing_codes(source, read_as, choices)
+    if names := list(match_names(checkboxes, [name for name, _ in read_as.missing]).values()):
+        raise AnalyticsError(
+            f"{names[0]} is a checkbox, in which this missing code would count as no. Remove the option, and correct "
+            f"those cells or pass {option('--drop-undeclared', names[0])}"
+        )
     missing = {name: plan.columns[name].missing for name in texts}
     rows = open_rows(source, columns=wanted, texts=texts, missing=missing, only=True, read_as=read_as)
     require_readable(rows, source)

@@ -29,6 +29,8 @@ TIME_GRID_MAX = 1_000
 CODES_MAX = 16
 COHORTS_MAX = 128
 CONDITIONS_MAX = 16
+CHECKBOX_SINCE = 4
+"""The protocol version from which all members can read `checkbox`."""
 K_DEFAULT = 5
 K_MIN = 3
 K_MAX = 1_000
@@ -83,9 +85,13 @@ class CategoricalColumn(Strict):
     """The first is the reference. Of two levels, the second is the outcome or event."""
     missing: _Codes = ()
     """Codes that stand for a missing value."""
+    checkbox: StrictBool = False
+    """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if self.checkbox and len(self.levels) < 2:
+            raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
         if both := [level for level in self.levels if level in self.missing]:
             raise ValueError(f"{both[0]!r} is both a level and a missing code: remove one")
         return self
@@ -151,6 +157,17 @@ class Plan(Strict):
         if name not in self.cohorts:
             raise unknown("cohort", name, self.cohorts)
         return self.cohorts[name]
+
+    def why_too_new(self, protocol: int) -> str:
+        """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
+        for name, column in self.columns.items():
+            if isinstance(column, CategoricalColumn) and column.checkbox and protocol < CHECKBOX_SINCE:
+                return (
+                    f"columns.{name}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network has "
+                    f"{protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
+                    'lepton data convert (type = "checkbox")'
+                )
+        return ""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

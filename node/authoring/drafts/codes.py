@@ -17,7 +17,7 @@ from node.tables.drafting import CATEGORIES_MAX
 from node.tables.excel_dates import why_serial_dates
 from node.tables.missing_codes import find_codes_among_words
 
-_PLACEHOLDER_DATE = "^(9999-|8888-|0001-01-01|1753-01-01|1800-01-01|1899-12-3[01]|1900-01-01)"
+_PLACEHOLDER_DATE = "^(9999-?12|9999-|8888-|0001-01-01|1753-?01-?01|1800-?01-?01|1899-?12-?3[01]|1900-?01-?01)"
 _PLACEHOLDERS_MAX = 5
 
 Codes = tuple[SuspectedCode, ...]
@@ -52,7 +52,8 @@ def with_codes(column: Input, codes: Codes) -> Input:
         return column
     rows = {_category_name(code) if column.kind == "categorical" else code.value: code.rows for code in codes}
     remarks = (f"{value} probably means missing: it is in {counted(count, 'row')}" for value, count in rows.items())
-    return replace(column, missing=(*column.missing, *rows), remarks=(*remarks, *column.remarks))
+    missing = () if column.kind == "date" else (*column.missing, *rows)
+    return replace(column, missing=missing, remarks=(*remarks, *column.remarks))
 
 
 def _category_name(code: SuspectedCode) -> str:

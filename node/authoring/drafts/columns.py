@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.authoring.files.schemafile import RARE_ROWS, quoted
@@ -19,7 +20,9 @@ from node.tables import (
     is_na,
     typed,
 )
-from node.tables.identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier
+from node.tables.checkboxes import count_marks, is_checkbox
+from node.tables.compact_dates import date_layout, times_of
+from node.tables.identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier, why_long_code
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical, except for trees."""
@@ -50,6 +53,8 @@ class Input:
     """The number of rows with each category. Empty for a schema."""
     open: bool = False
     """Whether other members may have categories that these rows lack."""
+    checkbox: bool = False
+    """Whether an empty cell of a boolean column means false."""
     missing: tuple[int | float | str, ...] = ()
     transform: str = ""
     parts: tuple[str, ...] = ()
@@ -73,13 +78,44 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, sp
     """
     if not column.values:
         return Input(column.name, why_not="all values are missing")
+    if is_checkbox(column.name, cells, column.markers):
+        return Input(column.name, "boolean", checkbox=True, remarks=(count_marks(cells).assumption,))
     distinct = pc.count_distinct(cells).as_py()
+    if distinct > 1 and (dates := _compact_dates(column, cells)):
+        return dates
     if evidence := why_identifier(column, cells, distinct):
         # Offer no entry for text: its values would be published as categories.
         entry = _numeric(column, cells) if column.type == "integer" else Input(column.name)
         return replace(entry, why_not=identifier_reason(column.name, evidence, repeats=distinct < column.values))
     entry = _feature(column, cells, distinct, keeps_flags, splits_values)
-    return replace(entry, why_not="all rows have the same value") if distinct == 1 and entry.kind else entry
+    if distinct > 1 or not entry.kind:
+        return entry
+    if column.missing:
+        return replace(entry, why_not=f"it has only one value, and is missing in {counted(column.missing, 'row')}")
+    return replace(entry, why_not="all rows have the same value")
+
+
+def _compact_dates(column: DraftColumn, cells: Any) -> Input | None:
+    """The entry for a column of dates such as 20240131, if it is one."""
+    if not (layout := date_layout(column, cells)):
+        return None
+    if not layout.startswith("YYYY"):
+        return Input(column.name, why_not=f"probably dates written as {layout}; write them as 2024-01-31 to use them")
+    parts = DATE_PARTS["date" if layout == "YYYYMMDD" else "time"]
+    entry = Input(column.name, "date", parts=parts, remarks=(f"dates written as {layout}", *_missing_remarks(column)))
+    if invalid := pc.sum(times_of(cells)[1]).as_py():
+        advice = "correct them, or declare their values with --missing"
+        return replace(entry, why_not=f"dates written as {layout}, but not in {counted(invalid, 'cell')}; {advice}")
+    return entry
+
+
+def as_label(column: DraftColumn, cells: Any) -> Input:
+    """Like `by_type`, but long numbers may be dates or classes."""
+    if dates := _compact_dates(column, cells):
+        return dates
+    if evidence := why_long_code(column, cells):
+        return _code(column, cells, evidence, TEXTS_MAX)
+    return by_type(column, cells)
 
 
 def identifier_reason(name: str, evidence: str, *, repeats: bool) -> str:
@@ -92,6 +128,8 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, 
     """Like `by_type`, but an integer may be a code, a count or an amount."""
     texts_max = column.values if splits_values else TEXTS_MAX
     entry = by_type(column, cells, texts_max)
+    if column.type == "number" and (evidence := why_code(column, cells)):
+        return _code(column, cells, evidence, texts_max)
     if column.type != "integer":
         return entry
     if entry.kind == "boolean":
@@ -114,7 +152,8 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, 
 
 def _code(column: DraftColumn, cells: Any, evidence: str, texts_max: int) -> Input:
     # pandas writes 12 as 12.0 in columns with missing values.
-    counts = _value_counts(pc.replace_substring_regex(as_text(cells), r"\.0+$", ""))
+    texts = as_text(typed("integer", cells)[0] if pa.types.is_floating(cells.type) else cells)
+    counts = _value_counts(pc.replace_substring_regex(texts, r"\.0+$", ""))
     reason = f"a code, not a quantity ({evidence})"
     if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
         advice = "group them, such as by their first digits"

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 from node.authoring.drafts.codes import Codes, code_notes, take_codes, with_codes, with_date_warnings
 from node.authoring.drafts.columns import (
     Input,
-    by_type,
+    as_label,
     categorical,
     from_cells,
     from_schema,
@@ -59,6 +59,7 @@ from node.tables import (
     plain,
     typed,
 )
+from node.tables.checkboxes import is_checkbox
 from node.tables.layout import is_number
 from node.tables.matching import match_names
 from node.tables.persons import person_column_in
@@ -66,6 +67,10 @@ from node.tables.raw import Numbers
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
+_CHECKBOX_LABEL: Final = (
+    "cannot predict {name}: it looks like a checkbox, but an empty label or event means unknown. If it means no here, "
+    'fill in the empty cells with lepton data convert (type = "checkbox")'
+)
 
 
 class JobDraftError(ExplainedError):
@@ -181,6 +186,8 @@ def draft_from_rows(
     codes: dict[str, Codes] = {}
     for name in filter(None, (label, event)):
         table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
+        if not codes[name] and is_checkbox(name, plain(table[name].combine_chunks()), rows.markers.get(name, ())):
+            raise JobDraftError(_CHECKBOX_LABEL.format(name=name))
     target_codes = [code for found in codes.values() for code in found]
     table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
     for name in (name for name in rows.names if name not in (label, event)):
@@ -201,6 +208,9 @@ def draft_from_rows(
     inputs = _inputs(
         features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
     )
+    # A date has no `missing` list either.
+    dated = [column.name for column in inputs if column.kind == "date"]
+    read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     named = [column.name for column in inputs if column.kind == "categorical"]
     texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
@@ -212,6 +222,7 @@ def draft_from_rows(
         *_relevant_notes(rows.notes, [*inputs, predicted]),
         *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
         *label_notes,
+        *(f"column {column.name} is {column.remarks[0]}" for column in inputs if column.checkbox),
         *date_notes,
         *warnings,
     )
@@ -328,7 +339,7 @@ def _time_label(label: str, event: str, table: Any, rows: np.ndarray[Any, Any]) 
 
 def _label(column: DraftColumn, cells: Any, codes: Codes) -> Input:
     """The entry for the label column. Raises `JobDraftError` if the column cannot be a label."""
-    entry = by_type(column, cells)
+    entry = as_label(column, cells)
     if entry.kind == "date":
         entry = replace(entry, why_not="it is a date; convert it to a number, such as a duration in days")
     if entry.kind == "boolean" and column.type != "integer":

@@ -105,6 +105,8 @@ def _lines(column: Input) -> list[str]:
         lines.append(
             "# Add those that are not sensitive. A member cannot take part if most of its values are unlisted."
         )
+    if column.checkbox:
+        lines += ["checkbox = true    # remove it if an empty cell means unknown", "indicate_missing = false"]
     if column.parts:
         lines.append(f"parts = [{', '.join(map(quoted, column.parts))}]")
     if column.missing:

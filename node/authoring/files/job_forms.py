@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
 from node.authoring.files import tree_job
+from node.learning.spec.columns import CHECKBOX_SINCE
 from node.learning.spec.families import TREES, Family
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.recipe import Recipe, Training
@@ -36,7 +37,13 @@ class JobForm:
         return rounds
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
-        """Why the model's settings need a later protocol version, if they do."""
+        """Why the recipe needs a later protocol version, if it does."""
+        if recipe.checkboxes and protocol < CHECKBOX_SINCE:
+            return (
+                f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "
+                f"has {protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
+                'lepton data convert (type = "checkbox")'
+            )
         return ""
 
 
@@ -63,7 +70,7 @@ class _TreeForm(JobForm):
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         assert isinstance(recipe.model, Trees)
-        return tree_job.why_too_new(recipe.model, protocol)
+        return tree_job.why_too_new(recipe.model, protocol) or super().why_too_new(recipe, protocol)
 
 
 _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}

@@ -61,6 +61,8 @@ def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> li
 def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
     if isinstance(column, CategoricalColumn):
         yield f"levels {_listed(column.levels)}"
+        if column.checkbox:
+            yield "checkbox (an empty cell means no)"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):

@@ -41,7 +41,7 @@ TERM: Final = datetime.timedelta(days=365)
 
 _EPOCH: Final = datetime.date(1970, 1, 1)
 _LINE_CHARACTERS_MAX: Final = 110
-_COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels")
+_COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels", "checkbox")
 _TERMS = """\
 # A study: the analysis plan that each data owner approves once. Its contents, except comments, go on the ledger.
 # Review it, then run: lepton study propose FILE
@@ -61,7 +61,7 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 #   cuts = [18, 40, 65]       the edges of histogram bins; "10:90:5" is from 10 to 90 in steps of 5
 #   time_grid = "30:3600:30"  the times at which survival curves may step
 #   exposure = true           permits offset(log(column))
-# Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are always missing."""
+# Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are missing, except in a checkbox."""
 _COHORTS = """\
 # A query uses one cohort: by default, the one that is complete in its columns and excludes the fewest others.
 # If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from node import tables
 from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Mask, RowNumbers, Rows
-from node.learning.spec.columns import Boolean, Categorical, Survival
+from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
 from node.tables import (
@@ -28,6 +28,7 @@ from node.tables import (
     to_canonical_type,
     typed,
 )
+from node.tables.checkboxes import UNKNOWN_MARKERS
 from node.tables.matching import match_names
 
 
@@ -79,18 +80,18 @@ def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequenc
             f"{path.name} is missing the {noun} {format_names(missing_columns)}, which the recipe requires."
         )
     coded = [name for name, _ in parse_read_as(read_as).missing]
-    checkboxes = [column.name for column in recipe.columns if isinstance(column, Boolean) and column.checkbox]
-    for name in match_names(checkboxes, coded).values():
+    if names := list(match_names(recipe.checkboxes, coded).values()):
         raise LearnerError(
-            f"Column {name} is a checkbox, in which a missing value would count as no. Remove its --missing option, "
-            "and correct those cells or remove their rows."
+            f"Column {names[0]} is a checkbox, in which a missing value would count as no. Remove its --missing "
+            "option, and correct those cells or remove their rows."
         )
     return opened
 
 
 def _listed_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:
-    """The values that the recipe lists for each categorical column."""
-    return {column.name: (*column.categories, *column.missing) for column in _categorical_columns(recipe)}
+    """The values that the reader must keep as they are, for each categorical column and checkbox."""
+    listed = {column.name: (*column.categories, *column.missing) for column in _categorical_columns(recipe)}
+    return listed | dict.fromkeys(recipe.checkboxes, UNKNOWN_MARKERS)
 
 
 def _missing_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:

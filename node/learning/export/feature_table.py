@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.learning.data.codes import check_inputs
 from node.learning.data.table import read_rows
-from node.learning.spec.columns import Column, Numeric
+from node.learning.spec.columns import Boolean, Column, Numeric
 from node.learning.spec.forest import Feature, Forest, feature_names
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.recipe import Recipe
@@ -72,7 +72,7 @@ def feature_table(
     preprocessing, forest = open_forest(file)
     if forest is None:
         raise LearnerError("Only a tree model has a feature table. This model's ONNX export takes raw columns.")
-    rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as)
+    rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
     for line in (*rows.reading, *rows.notes, *notes_on_rare(preprocessing.recipe, forest.features, rows)):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
@@ -96,6 +96,8 @@ def write_feature_table(table: pa.Table, out: Path) -> None:
 def _with_note(name: str, feature: Feature, column: Column) -> str:
     if isinstance(column, Numeric) and column.numeric_markers:
         return f"{name} ({', '.join(f'{marker:.10g}' for marker in column.numeric_markers)} as NaN)"
+    if isinstance(column, Boolean) and column.checkbox:
+        return f"{name} (empty as 0)"
     if feature.part in _PART_NOTES:
         return f"{name} ({_PART_NOTES[feature.part]})"
     return name if feature.categories is None else f"{name} (category)"

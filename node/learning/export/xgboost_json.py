@@ -176,6 +176,8 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
         column, part = exported.column, exported.feature.part
         entry: dict[str, Any] = {"name": exported.name, "column": column.name, "kind": part or column.kind}
         entry["value"] = _KIND_VALUES[column.kind] if part is None else _PART_VALUES[part]
+        if column.kind == "boolean" and column.checkbox:
+            entry["value"] = "1 for true or a mark, 0 for false or an empty cell"
         if column.kind == "numeric":
             entry["missing"] = column.missing
         if exported.feature.categories is not None:

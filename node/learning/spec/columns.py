@@ -9,6 +9,8 @@ from pydantic import Field, model_validator
 from node.learning.spec.fields import Number, StrictModel, Text
 
 CATEGORIES_MAX: Final = 1024
+CHECKBOX_SINCE: Final = 4
+"""The protocol version from which all members can read `checkbox`."""
 
 
 class Numeric(StrictModel):
@@ -80,9 +82,12 @@ class Categorical(StrictModel):
 class Boolean(StrictModel):
     """A boolean column: true, false, 1 or 0."""
 
+    added = ("checkbox",)
     kind: Literal["boolean"]
     name: Text
     """The column's name in the data."""
+    checkbox: bool = False
+    """Whether an empty cell means false, and a mark such as x means true. Needs protocol version 4."""
     indicate_missing: bool = True
     """Whether to add a missing-value indicator feature."""
 

@@ -446,6 +446,11 @@ class Recipe(StrictModel):
         return (*(column for column in self.columns if isinstance(column, Numeric)), *label)
 
     @property
+    def checkboxes(self) -> tuple[str, ...]:
+        """The names of the checkbox columns."""
+        return tuple(column.name for column in self.columns if isinstance(column, Boolean) and column.checkbox)
+
+    @property
     def discrete(self) -> tuple[Categorical | Boolean, ...]:
         """The input columns that have categories."""
         return tuple(column for column in self.columns if isinstance(column, Categorical | Boolean))
