@@ -28,7 +28,7 @@ def without_codes(
     `stored` is the Arrow type in the file, if the cells have another. Unless they are in standard form, 999.000 does
     not match 999, because its point may separate thousands.
     """
-    if not codes or cells.null_count == len(cells):
+    if not codes or cells.null_count == len(cells) or pa.types.is_nested(cells.type):
         return cells
     values, indices = plain(cells), None
     if (is_text := pa.types.is_string(cells.type)) or categories:

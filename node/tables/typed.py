@@ -88,6 +88,9 @@ def plain(cells: Any) -> Any:
     cells = to_canonical_type(cells)
     if pa.types.is_null(cells.type):
         return cells.cast(pa.string())
+    if pa.types.is_decimal32(cells.type) or pa.types.is_decimal64(cells.type):
+        # Arrow cannot find their distinct values.
+        return cells.cast(pa.decimal128(cells.type.precision, cells.type.scale))
     if pa.types.is_float16(cells.type) or pa.types.is_float32(cells.type):
         cells = cells.cast(pa.float64())
     if pa.types.is_floating(cells.type):

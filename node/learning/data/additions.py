@@ -16,6 +16,7 @@ from node.learning.spec.open_categories import (
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Perceptron, Program, Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.tables.matcher import differing_in_zeros
 from node.tables.value_labels import why_coded_differently
 
 _QUOTED_MAX = 3
@@ -49,6 +50,11 @@ def notes_on_additions(recipe: Recipe, rows: Rows) -> list[str]:
             parts.append(
                 f"if these are other names for the job's categories, such as {column.categories[0]!r}, map them with "
                 "lepton data convert"
+            )
+        if differing_in_zeros(counts, column.categories):
+            parts.append(
+                "some of your values differ from a listed category only in leading zeros or trailing zeros; if they "
+                "are that category, export the column again as text"
             )
         if left_out and isinstance(recipe.model, Program):
             parts.append(

@@ -14,6 +14,7 @@ from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.base.read_hints import LEGACY_MATCHING
+from node.ml.ports import LearnerError
 from node.tables import file_source
 from node.tables.matcher import merged_spellings
 from tests.tools.matching import (
@@ -163,6 +164,8 @@ def test_generated_texts_are_read_alike_in_every_format(tmp_path, generate, seed
 INTEGERS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 32, 64)]
 STORED = [
     *(("parquet", pa.type_for_alias(name)) for name in (*INTEGERS, "float16", "float32", "float64")),
+    ("parquet", pa.decimal32(5, 1)),
+    ("parquet", pa.decimal64(12, 0)),
     ("parquet", pa.decimal128(12, 0)),
     ("parquet", pa.decimal128(12, 3)),
     *((kind, type_) for kind in FORMATS if kind != "parquet" for type_ in (pa.int64(), pa.float64())),
@@ -196,6 +199,11 @@ def test_a_code_matches_in_a_stata_float(tmp_path):
 
     for reader in (job_file, job_option, study_file, study_option):
         assert reader(path, (), [99999999]) == [25e6, None]
+
+
+def test_a_code_in_a_column_of_lists_leaves_its_error(tmp_path):
+    with pytest.raises(LearnerError, match="has type list"):
+        job_option(write_column(tmp_path, "parquet", pa.array([[9]])), ["1"], [9])
 
 
 def test_onnx_keeps_a_round_amount_beside_its_code():

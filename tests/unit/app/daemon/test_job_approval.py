@@ -321,7 +321,7 @@ async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     assert any("had --real weight=999 --read-as day-first, which this one doesn't use" in note for note in other.notes)
 
 
-async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_has_none(tmp_path):
+async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_keeps_its_matching(tmp_path):
     folder = Folder(tmp_path)
     folder.approvals.mkdir()
     record = {"data": "bob/rows", "number": 1, "root": ROOT.hex()}
@@ -330,7 +330,7 @@ async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_has_non
 
     await ApprovedRows("bob", folder, None, None, None).keep(JOB, replace(older, read_as=("day-first",)))
 
-    assert older.read_as == ()
+    assert older.read_as == ("matching=0.4",)
     assert read_selection(folder.approvals, JOB, ROOT).read_as == ("day-first",)
 
 

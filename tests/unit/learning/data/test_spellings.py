@@ -5,7 +5,7 @@ import onnxruntime
 import pytest
 
 from node.learning.backends import export_model
-from node.learning.data.additions import additions_of
+from node.learning.data.additions import additions_of, notes_on_additions
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
@@ -73,6 +73,14 @@ def test_a_member_does_not_add_another_spelling(tmp_path, listed, cells):
 
     assert rows.codes["x"][::30].tolist() == [0, 1]
     assert additions_of(recipe, rows) == {}
+
+
+def test_a_member_is_warned_before_it_adds_a_code_without_its_zeros(tmp_path):
+    recipe = JobSpec.parse(job(LOGISTIC, [*ZIPS, "abroad"])).recipe
+
+    (note,) = notes_on_additions(recipe, read_rows(recipe, write(tmp_path, ["1067", "10115"]), labelled=True))
+
+    assert "only in leading zeros" in note
 
 
 def test_a_spelling_that_an_earlier_release_added_keeps_its_own_feature(tmp_path):
