@@ -13,7 +13,7 @@ from node.learning.spec.columns import Numeric
 from node.learning.spec.distribution import differs, format_value
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import MEAN_STEPS
+from node.learning.spec.statistics import MEAN_STEPS, NEUTRAL_SCALING
 
 ROWS_MIN: Final = 10
 """Smaller samples can be far from the training distribution by chance."""
@@ -23,6 +23,9 @@ STANDARD_ERRORS: Final = 3.5
 """The allowance for sampling error."""
 UNIT_FACTOR_MIN: Final = 1.25
 """A smaller ratio is no other unit, however narrow the column is. An example is the latitude of another region."""
+SPREAD_RATIO_MAX: Final = 64.0
+"""Heavy tails can make the standard deviation this many times as large as nine values in ten."""
+SIGN_SHARE_MIN: Final = 0.2
 OUTLIERS_MAX: Final = 2
 """So many of the largest values are no evidence."""
 
@@ -88,6 +91,10 @@ def _is_rescaled(column: Numeric, values: Floats, scaling: Standardization) -> b
     larger, smaller = (
         transformed(column, untransformed(column, sizes) * factor) for factor in (FACTOR_MAX, 1 / FACTOR_MAX)
     )
+    # Gains and losses have a mean near 0, so only their spread shows the unit.
+    is_signed = min(np.mean(values < 0), np.mean(values > 0)) > SIGN_SHARE_MIN
+    if is_signed and np.quantile(larger, 0.9) * SPREAD_RATIO_MAX < scaling.scale < NEUTRAL_SCALING[1]:
+        return True
     return _are_too_small(larger, share, scaling) or _are_too_large(column, smaller, share, scaling)
 
 

@@ -224,6 +224,7 @@ SHAPES = {
     "half zeros": lambda source, count: source.lognormal(8, 0.5, count) * (source.random(count) < 0.5),
     "mostly zeros": lambda source, count: source.lognormal(5, 1, count) * (source.random(count) < 0.1),
     "Pareto": lambda source, count: 100 * (1 + source.pareto(1.2, count)),
+    "signed": lambda source, count: 100 * source.standard_t(2, count),
     "near zero": lambda source, count: source.gamma(0.2, 50, count),
 }
 
@@ -244,6 +245,13 @@ def test_a_skewed_column_in_another_unit_is_found(shape, factor, transform):
     declared, (training, new) = recipe(transform=transform), samples(shape, 600, 300)
 
     assert outside_model(trained(declared, training), rows(declared, new * factor))
+
+
+@pytest.mark.parametrize("factor", [1 / 1000, 1000])
+def test_gains_and_losses_in_another_unit_are_found(factor):
+    training, new = samples("signed", 600, 300)
+
+    assert outside_model(trained(recipe(), training), rows(recipe(), new * factor))
 
 
 @pytest.mark.parametrize("factor", [1 / 100, 100])
