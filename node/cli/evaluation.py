@@ -29,6 +29,7 @@ _METRIC_TITLES = {
     "r_squared": "R²",
     "mean_error": "mean absolute error",
     "average_precision": "average precision",
+    "average_precision_first": "average precision, first class",
     "rmse": "RMSE",
     C_INDEX: "C-index",
 }

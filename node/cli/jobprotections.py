@@ -10,6 +10,7 @@ import typer
 from node.api import Member
 from node.app.jobs.protections import TOPICS
 from node.cli.basics import CommandError, print_note, print_table
+from node.cli.boosting import constraint_rows
 from node.cli.common import interruptible
 from node.common.budgets import NOT_CHARGED
 from node.learning.spec.job import JobSpec
@@ -46,6 +47,8 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
     print_protections({**details["protections"], **({"budget": budget} if budget else {})})
     print_waived_protections(details["recipe"])
+    if constraints := constraint_rows(JobSpec.from_json(details["recipe"])):
+        print_table("model", ["", ""], constraints)
     for note in details["notes"]:
         print_note(note)
     # Without a terminal, running the command is the consent, as scripts expect.

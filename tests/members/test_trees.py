@@ -8,7 +8,7 @@ import pytest
 
 from node.api import DaemonRefused
 from node.base.codec import encode
-from node.cli.jobterms import print_job
+from node.cli.jobprotections import review_approval
 from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import Aggregation, JobTerms, exact_options
 from tests.tools.merchants import write_merchants
@@ -71,16 +71,19 @@ async def test_members_share_the_categories_and_keep_the_constraints(tmp_path, c
             rows = (f"{line},{2 + at % 7 - int(line[-1])},1\n{org}-unused,1,0,0\n" for at, line in enumerate(lines))
             file.write_text(f"{header},x,w\n{''.join(rows)}")
 
-        job = await network.run(tree_job(rounds=3, recipe=recipe | {"weight": "w"}))
+        id_ = await network.propose(tree_job(rounds=3, recipe=recipe | {"weight": "w"}))
+        await review_approval(network.clients["m2"], id_, "", ask=False)
+        await network.approve(id_)
+        job = await network.ended(id_)
 
         model = Path(job["model_path"]).read_bytes()  # noqa: ASYNC240
         assert open_model(model)[1] == trained_locally(model, list(network.files.values()))
     assert Counter(name[:2] for name in open_forest(model)[1].features[0].categories) == dict.fromkeys(job["rows"], 85)
     assert b"unused" not in model
-    print_job(job)
     shown = " ".join(capsys.readouterr().out.replace("│", " ").split())
     assert "the probability that fraud is 1 never rises with higher x" in shown
     assert "up to 255 per column" in shown
+    assert "Your row count omits the rows with weight 0" in shown
 
 
 @pytest.mark.long

@@ -89,7 +89,7 @@ class ModelReport:
     """Whether a higher value of that metric is better."""
     has_enough_rows: bool
     """Whether there are at least 50 rows in 20 groups, and for AUC, F1 or the C-index, 10 of each class or events."""
-    metrics: Annotated[dict[_Name, Estimate], Field(max_length=METRICS_MAX + len(BUILT_IN_METRICS) + 2)]
+    metrics: Annotated[dict[_Name, Estimate], Field(max_length=METRICS_MAX + len(BUILT_IN_METRICS) + 3)]
     """The metrics that are defined on these rows, by name."""
     roc: Annotated[tuple[tuple[_Proportion, _Proportion], ...], Field(max_length=ROC_POINTS_MAX)] = ()
     """(false positive rate, true positive rate) points. With more than two classes, the one-vs-rest macro average."""

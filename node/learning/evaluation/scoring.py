@@ -81,7 +81,7 @@ def report_on(
     else:
         notes[:0] = code_warnings(recipe, rows)
         rows, groups = rows.part(np.flatnonzero(is_held_out)), all_groups[is_held_out]
-    notes += _notes_on_metrics(recipe, rows, is_test_file=split is None)
+    notes += _notes_on_metrics(recipe, is_test_file=split is None)
     return replace(score(preprocessing, parameters, rows, groups).report, notes=tuple(notes[:NOTES_MAX]))
 
 
@@ -171,12 +171,12 @@ def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: Mode
     return Difference(model, baseline, estimate, "better" if (estimate.value > 0) == first.report.maximize else "worse")
 
 
-def _notes_on_metrics(recipe: Recipe, rows: Rows, *, is_test_file: bool) -> Iterator[str]:
+def _notes_on_metrics(recipe: Recipe, *, is_test_file: bool) -> Iterator[str]:
     if recipe.weight is not None and not recipe.uses_load_data:
         also = ", so rows with weight 0 count too" if is_test_file else ""
         yield f"the metrics ignore the sample weights in column {recipe.weight}{also}"
-    if len(recipe.classes) == 2 and rows.labels is not None and 2 * np.count_nonzero(rows.labels) > rows.count:
-        yield f"the average precision is that of the second class, {recipe.classes[1]}, which most rows have"
+    if len(recipe.classes) == 2:
+        yield f"average precision treats {recipe.classes[1]} as positive; the first class is {recipe.classes[0]}"
 
 
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:

@@ -47,6 +47,10 @@ class LabelledOutputs:
         """The metrics that only a member's own reports have. A job neither computes nor publishes them."""
         if isinstance(recipe.label, Numeric):
             return {"rmse": root_mean_squared_error(untransformed(recipe.label, self.labels), self.predictions)}
-        if recipe.is_classification:
-            return {"average_precision": average_precision(self.labels, self.predictions)}
-        return {}
+        if not recipe.is_classification:
+            return {}
+        metrics = {"average_precision": average_precision(self.labels, self.predictions)}
+        if len(recipe.classes) == 2:
+            # The class of interest may come first, as in bad and good.
+            metrics["average_precision_first"] = average_precision(1 - self.labels, self.predictions[:, 0])
+        return metrics

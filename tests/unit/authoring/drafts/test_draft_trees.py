@@ -95,3 +95,10 @@ def test_a_schema_can_be_drafted_with_trees_but_not_with_privacy_or_survival():
         text_of(draft, epsilon=4.0)
     with pytest.raises(JobDraftError, match="without --event"):
         draft_from_schema("heart", columns, "days", "died", family=TREES)
+
+
+@pytest.mark.parametrize(("values", "version"), [(["east", "west", "north"], 2), ([1.5, 20.5, 33.5], 1)])
+def test_only_a_draft_with_open_columns_needs_version_2(tmp_path, values, version):
+    path = table(tmp_path, ward=values * 40, ill=[0, 1] * 60)
+
+    assert recipe_of(text_of(draft_from_rows(path, "ill", family=TREES))).model.version == version

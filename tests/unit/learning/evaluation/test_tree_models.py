@@ -110,6 +110,8 @@ def test_metrics_equal_scikit_learns(tmp_path, task):
             "f1": metrics.f1_score(labels, predicted.argmax(1), average="binary" if task == "binary" else "macro"),
             **dict.fromkeys(("log_loss", "loss"), metrics.log_loss(labels, predicted)),
         }
+    if task == "two_classes":
+        expected["average_precision_first"] = metrics.average_precision_score(labels, predicted[:, 0], pos_label=0)
 
     report = report_on(file, tmp_path / "rows.csv")
 
