@@ -130,7 +130,7 @@ def _least_mean(scaling: Standardization) -> float:
 
 def _measurements(values: Floats) -> Floats:
     """The values other than 0, which is the same in every unit. Empty if they are few, or may be flags or codes."""
-    nonzero = values[values != 0]
+    nonzero: Floats = values[values != 0]
     return nonzero if len(nonzero) >= ROWS_MIN and len(np.unique(nonzero)) > OUTLIERS_MAX else nonzero[:0]
 
 
