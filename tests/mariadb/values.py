@@ -18,6 +18,7 @@ TYPES = [
     ("TINYINT UNSIGNED", "255", "int64", [255]),
     ("SMALLINT", "-32768", "int64", [-32768]),
     ("MEDIUMINT", "-8388608, 8388607", "int64", [-8388608, 8388607]),
+    ("MEDIUMINT UNSIGNED", "16777215", "int64", [16777215]),
     ("INT UNSIGNED", "4294967295", "int64", [4294967295]),
     ("INT(5) ZEROFILL", "501", "int64", [501]),
     ("BIGINT", f"{-(2**63)}, {2**63 - 1}", "int64", [-(2**63), 2**63 - 1]),
@@ -94,6 +95,15 @@ def test_nulls_in_any_of_many_columns(reader):
     table = table_of(reader, "SELECT " + " UNION ALL SELECT ".join(selects))
 
     assert [list(row.values()) for row in table.to_pylist()] == rows
+
+
+def test_uuid_and_address_are_text(server, reader):
+    if not server.is_mariadb:
+        pytest.skip("MySQL has neither type")
+    row = {"a": "123e4567-e89b-12d3-a456-426655440000", "b": "2001:db8::1"}
+    server.execute("CREATE TABLE t (a UUID, b INET6); INSERT INTO t VALUES ('{a}', '{b}')".format(**row))
+
+    assert table_of(reader, "SELECT * FROM t").to_pylist() == [row]
 
 
 def test_json_is_text(server, reader):
@@ -200,6 +210,7 @@ def test_servers_defaults_cut_nothing(server, reader, set_global):
         ("SELECT CAST(id * 12345.6 AS DECIMAL(4, 1)) AS a FROM t", "Out of range"),
         ("SELECT CAST(result AS CHAR(4)) AS a FROM t", "Truncated"),
         ("SELECT STR_TO_DATE(result, '%d.%m.%Y') AS a FROM t", "Incorrect datetime"),
+        ("SELECT CAST(result AS DATE) AS a FROM t", "Incorrect datetime"),
         ("SELECT id FROM t WHERE result < 1", "haemolysed"),
         ("SELECT id FROM t WHERE result > 100", "haemolysed"),
         ("SELECT 1 / (id - 1) AS a FROM t", "Division by 0"),
@@ -209,8 +220,10 @@ def test_servers_defaults_cut_nothing(server, reader, set_global):
 def test_warning_is_an_error(server, reader, query, message):
     server.execute(RESULTS)
 
-    with pytest.raises(DatabaseError, match=f"the server reported warnings.*{message}"):
+    with pytest.raises(DatabaseError, match=f"the server reported warnings.*{message}") as failure:
         table_of(reader, query)
+
+    assert server.database not in str(failure.value)
 
 
 def test_advised_conversion_has_no_warnings(server, reader):
@@ -245,3 +258,14 @@ def test_warnings_are_counted_beyond_16_bits(server, reader, count):
 
     with pytest.raises(DatabaseError, match=rf"warnings \({count:,}\).*; and others"):
         table_of(reader, f"SELECT CONCAT(n, 'x') + 0 AS a FROM numbers WHERE n < {count}")
+
+
+def test_query_cache_hides_no_warning(server, reader, set_global):
+    if not server.is_mariadb:
+        pytest.skip("MySQL has no query cache")
+    server.execute(RESULTS)
+    set_global("query_cache_type", "ON")
+
+    for _ in range(2):
+        with pytest.raises(DatabaseError, match="haemolysed"):
+            table_of(reader, "SELECT result + 0 AS a FROM t")

@@ -104,11 +104,7 @@ class _Session:
         if syntax := re.search(r"near '(\S{0,40}).*' at line (\d+)$", str(error.args[-1]), re.DOTALL):
             place = f"at or near {syntax[1]!r}" if syntax[1] else "at the end"
             return query_failure(self._database, f"syntax error {place}", line=self._skipped_lines + int(syntax[2]))
-        reason = re.sub(r"'[^']*'@'[^']*'", "USER", reason)
-        if name := self._connection.db:
-            name = re.escape(name.decode() if isinstance(name, bytes) else name)
-            reason = re.sub(rf"(?<=[ '`]){name}(?=`?\.)", "DATABASE", reason)
-        return query_failure(self._database, reason)
+        return query_failure(self._database, self._without_names(reason))
 
     def _batches(
         self, handle: int, columns: list[ResultColumn], process: tuple[Any, ...] | None, zone: str
@@ -150,7 +146,7 @@ class _Session:
         """Where PostgreSQL reports an error, MySQL substitutes a value and warns."""
         if not count:
             return
-        stored = _fetch(self._connection, "SHOW WARNINGS")
+        stored = [(*row[:2], self._without_names(row[2])) for row in _fetch(self._connection, "SHOW WARNINGS")]
         ((total,),) = _fetch(self._connection, "SHOW COUNT(*) WARNINGS")
         serious = [message for level, code, message in stored if level != "Note" and code not in _DEPRECATIONS]
         # The server stores only the first messages, so harmless ones may hide others.
@@ -163,6 +159,13 @@ class _Session:
             )
         if stored and (note := f"the server reported: {_examples([row[2] for row in stored])}") not in self._notes:
             self._notes.append(note)
+
+    def _without_names(self, message: str) -> str:
+        """The message with placeholders for the account and the database."""
+        if name := self._connection.db:
+            name = re.escape(name.decode() if isinstance(name, bytes) else name)
+            message = re.sub(rf"(?<=[ '`]){name}(?=`?\.)", "DATABASE", message)
+        return re.sub(r"'[^']*'@'[^']*'", "USER", message)
 
 
 def _examples(messages: list[str]) -> str:
