@@ -70,13 +70,16 @@ XML_TAG_BYTES_MAX: Final = 4 << 20
 
 # SPSS, Stata and SAS
 RECORD_BYTES_MAX: Final = 16 << 20
-"""pyreadstat's own limit for a text, a label table or any other part of a header."""
+"""pyreadstat's own limit for a table of value labels, a page, or another part of a header."""
 SAV_TEXT_BYTES_MAX: Final = 255
 """The format stores a longer text as several variables."""
 
 # Parquet
 PARQUET_VALUES: Final = Expansion(500_000_000, 2_000, "values")
 PARQUET_FOOTER_BYTES_MAX: Final = 128 << 20
+PARQUET_LIST_MAX: Final = 1_000_000
+PARQUET_NESTING_MAX: Final = 100
+"""These two are enforced by pyarrow."""
 
 # TOML and JSON
 CONFIG_BYTES_MAX: Final = 1 << 20

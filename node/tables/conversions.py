@@ -10,12 +10,12 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from node.base.config_files import parse_toml, require_size
 from node.base.errors import describe_errors
-from node.base.file_limits import OversizedError
+from node.base.file_limits import COLUMNS_MAX, OversizedError
 from node.tables.checkboxes import ticks
 from node.tables.declared_codes import without_codes
 from node.tables.errors import TableError
 from node.tables.matcher import Matcher, cell_texts
-from node.tables.raw import COLUMNS_MAX, Batch
+from node.tables.raw import Batch
 from node.tables.typed import as_python, as_text, plain, typed
 from node.tables.validation import Misfit, shown_value
 

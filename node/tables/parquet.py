@@ -13,6 +13,8 @@ from pyarrow import parquet
 
 from node.base.file_limits import (
     PARQUET_FOOTER_BYTES_MAX,
+    PARQUET_LIST_MAX,
+    PARQUET_NESTING_MAX,
     ROW_BYTES_MAX,
     TEXT,
     OversizedError,
@@ -70,6 +72,11 @@ def _opened(source: TableSource, **options: Any) -> Iterator[Any]:
                 **options,
             )
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:
+            if "too deeply nested" in str(error):
+                raise OversizedError(PARQUET_NESTING_MAX, "levels of nesting", "flatten its columns") from error
+            if "Exceeded size limit" in str(error):
+                advice = "write it with fewer columns, or larger row groups"
+                raise OversizedError(PARQUET_LIST_MAX, "entries in a list of its metadata", advice) from error
             raise TableError(f"{source.name} is not a valid Parquet file: {_line(error)}") from error
         with table:
             yield table

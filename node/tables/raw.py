@@ -9,7 +9,6 @@ import pyarrow as pa
 
 from node.tables.errors import TableError
 
-COLUMNS_MAX = 4_096
 BROKEN_MAX = 10_000
 """A file with more unreadable rows than this is rejected."""
 BATCH_CELLS = 1 << 19

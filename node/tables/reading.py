@@ -5,6 +5,7 @@ rows in standard form. Cells stored as text stay text. Rows are numbered from 1,
 unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -13,20 +14,22 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from node.base.file_limits import COLUMNS_MAX, EMPTY_ROWS_MAX, OversizedError, require_shape
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.column_hints import ColumnHints, resolve_hints
 from node.tables.declared_codes import without_codes
 from node.tables.delimited import read_delimited
-from node.tables.errors import TableError
+from node.tables.errors import TableError, reporting_limits
 from node.tables.excel_dates import date_type, from_serials
 from node.tables.jsonlines import read_json_lines
 from node.tables.matcher import Legacy
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
-from node.tables.raw import COLUMNS_MAX, Batch, BrokenRow, RawTable, listed
+from node.tables.raw import Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.readstat.answers import require_answers_kept
+from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
@@ -87,13 +90,17 @@ def open_rows(
     if numbers is None:
         numbers = () if texts is None else [name for name in columns if name not in texts]
     texts, missing = texts or {}, missing or {}
+    if source.kind in STATISTICAL_KINDS and not only:
+        # Opening such a file scans all its rows.
+        _require_few_columns(source.name, columns_min(source))
     table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
     hints = resolve_hints(source.name, table.names, read_as)
-    scan = _scan(table, hints, read_as)
+    with reporting_limits(source.name):
+        scan = _scan(table, hints, read_as)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
     notations |= dict.fromkeys(table.value_labels, Notation())
@@ -181,11 +188,18 @@ def _read(
 
 
 def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> None:
-    repeated = sorted({column for column in columns if columns.count(column) > 1})
+    _require_few_columns(name, len(columns))
+    repeated = sorted(column for column, count in Counter(columns).items() if count > 1)
     if repeated:
         raise TableError(f"{name} has duplicate column names ({', '.join(map(repr, repeated))}): rename them")
-    if len(columns) > COLUMNS_MAX or not (columns or is_part):
-        raise TableError(f"{name} must have 1 to {COLUMNS_MAX} columns")
+    if not (columns or is_part):
+        raise TableError(f"{name} has no columns")
+
+
+def _require_few_columns(name: str, count: int) -> None:
+    if count > COLUMNS_MAX:
+        with reporting_limits(name):
+            raise OversizedError(COLUMNS_MAX, "columns", "export only the columns that you need")
 
 
 def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: ReadAs) -> list[str]:
@@ -274,6 +288,9 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs) -> _Scan:
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
+        require_shape(rows=scan.rows)
+        if len(scan.empty) > EMPTY_ROWS_MAX:
+            raise OversizedError(EMPTY_ROWS_MAX, "empty rows", "delete them")
         rest = max(0, len(non_empty.rows) - LAST_ROWS)
         scan.observe(slice_batch(non_empty, 0, rest))
         if rest or tail is None or len(non_empty.rows):

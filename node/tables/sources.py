@@ -9,6 +9,7 @@ from node.base.output_links import require_no_output_link
 from node.base.table_formats import TABLE_KINDS
 from node.tables.errors import TableError
 
+SAS_MAGIC = bytes(12) + b"\xc2\xea\x81\x60"
 _OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"
 _GZIP = b"\x1f\x8b"
 _SAS_CPORT = b"**COMPRESSED**"
@@ -18,7 +19,7 @@ _MAGIC: Mapping[bytes, str] = {
     b"$FL2": "sav",
     b"$FL3": "sav",
     b"<stata_dta>": "dta",
-    bytes(12) + b"\xc2\xea\x81\x60": "sas7bdat",
+    SAS_MAGIC: "sas7bdat",
     b"HEADER RECORD*******LIB": "xpt",
 }
 

@@ -14,12 +14,12 @@ from typing import Any
 import pyarrow as pa
 from pyarrow import parquet
 
+from node.base.file_limits import COLUMNS_MAX
 from node.edge.databases.columns import Result
 from node.edge.databases.connection import MYSQL_DIALECTS, Cancellation, Database, connect
 from node.edge.databases.errors import DatabaseError
 from node.edge.databases.scratch import ScratchFile
 from node.edge.databases.statement import check_names, single_statement
-from node.tables.raw import COLUMNS_MAX
 
 ROW_GROUP_BYTES = 8 << 20
 _PARQUET_OPTIONS = {

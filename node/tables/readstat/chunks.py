@@ -15,7 +15,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import BinaryIO
 
-from node.base.file_limits import RECORD_BYTES_MAX, SAV_TEXT_BYTES_MAX, UNPACKED, OversizedError, require_shape
+from node.base.file_limits import RECORD_BYTES_MAX, SAV_TEXT_BYTES_MAX, UNPACKED, OversizedError
+from node.tables.sources import SAS_MAGIC
 
 _READ_BYTES = 1 << 20
 _SAV_HEADER_BYTES = 176
@@ -25,12 +26,18 @@ _XPT_RECORD_BYTES = 80
 _XPT_MEMBER = b"HEADER RECORD*******MEMB"
 _SAS_PAGE_TYPE, _SAS_DATA, _SAS_MIXED, _SAS_INDEX, _SAS_HAS_DELETED = 0x0F00, 0x0100, 0x0200, 0x9000, 0x0080
 _SAS_TRUNCATED, _SAS_COMPRESSED = 1, 4
-_SAS_SIGNATURES = frozenset({0xF7F7F7F7, 0xF6F6F6F6, 0xFFFFFC00, 0xFFFFFBFE, *range(0xFFFFFFF8, 1 << 32)})
+_SAS_COLUMN_COUNT = 0xF6F6F6F6
+_SAS_SIGNATURES = frozenset({0xF7F7F7F7, _SAS_COLUMN_COUNT, 0xFFFFFC00, 0xFFFFFBFE, *range(0xFFFFFFF8, 1 << 32)})
 """How the subheaders with metadata begin. Any other subheader is a row."""
 
 
 class UnsupportedFileError(ValueError):
     """An intact file that would be misread. The message says what to do."""
+
+
+def header_too_large() -> OversizedError:
+    """The error for a part of a header that pyreadstat refuses to allocate."""
+    return OversizedError(RECORD_BYTES_MAX, "bytes in one part of the header", "export it again, or as CSV")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +57,7 @@ def by_offset(file: BinaryIO, rows: int, chunk_rows: int) -> Iterator[Chunk]:
 
 def sav_chunks(file: BinaryIO, data_start: int, chunk_rows: int) -> Iterator[Chunk]:
     """Chunks of an SPSS file, as described in the PSPP Developers Guide, "System File Format"."""
-    width = sav_width(file)
+    width = _sav_width(file)
     file.seek(0)
     header = bytearray(file.read(data_start))
     order = "<" if header[64] else ">"
@@ -77,24 +84,27 @@ def sav_chunks(file: BinaryIO, data_start: int, chunk_rows: int) -> Iterator[Chu
             return
 
 
-def sav_width(file: BinaryIO) -> int:
-    """The number of 8-byte cells in a row. Each has a variable record; the header's own count is unreliable.
+def sav_records(file: BinaryIO) -> Iterator[int]:
+    """The type of each variable record: 0 for a number, a text's width, or -1 for the next eight bytes of a text.
 
     Raises `OversizedError` for a record that would crash pyreadstat.
     """
     file.seek(0)
     order = "<" if file.read(_SAV_HEADER_BYTES)[64] else ">"
-    width = variables = 0
     while (record := file.read(32))[:4] == struct.pack(f"{order}i", 2):
-        text_bytes, has_label, missing_values = struct.unpack_from(f"{order}iii", record, 4)
-        if text_bytes > SAV_TEXT_BYTES_MAX:
+        type_, has_label, missing_values = struct.unpack_from(f"{order}iii", record, 4)
+        if type_ > SAV_TEXT_BYTES_MAX:
             raise OversizedError(SAV_TEXT_BYTES_MAX, "bytes in a variable record's width", "export it again")
-        # A negative width continues the text before it.
-        width, variables = width + 1, variables + (text_bytes >= 0)
-        require_shape(columns=variables)
+        yield type_
         label_bytes = -(-struct.unpack(f"{order}I", file.read(4))[0] // 4) * 4 if has_label else 0
+        if label_bytes > RECORD_BYTES_MAX:
+            raise header_too_large()
         file.seek(file.tell() + label_bytes + 8 * abs(missing_values))
-    return max(1, width)
+
+
+def _sav_width(file: BinaryIO) -> int:
+    """The number of 8-byte cells in a row. Each has a variable record; the header's own count is unreliable."""
+    return max(1, sum(1 for _ in sav_records(file)))
 
 
 def sav_rows_min(file: BinaryIO, data_start: int, size_bytes: int) -> int:
@@ -110,7 +120,7 @@ def sav_rows_min(file: BinaryIO, data_start: int, size_bytes: int) -> int:
         UNPACKED.require(inflated_bytes := inflated_bytes + len(piece), size_bytes)
         # Any byte is padding, a part of a literal, or a cell's code.
         cells += len(piece) - piece.count(_SAV_PADDING) - 8 * piece.count(_SAV_LITERAL)
-    return max(0, cells) // sav_width(file)
+    return max(0, cells) // _sav_width(file)
 
 
 def _inflated(file: BinaryIO, order: str) -> Iterator[bytes]:
@@ -204,6 +214,23 @@ def sas_chunks(file: BinaryIO, rows: int, chunk_rows: int) -> Iterator[Chunk]:
             run, run_rows = [], 0
 
 
+def sas_columns(file: BinaryIO) -> int:
+    """The number of columns that a .sas7bdat file declares on its first page; 0 if it doesn't."""
+    file.seek(0)
+    if file.read(len(SAS_MAGIC)) != SAS_MAGIC:
+        return 0
+    layout = _SasLayout.of(file)
+    if layout.page_bytes > RECORD_BYTES_MAX:
+        raise header_too_large()
+    page = layout.page(file, 0)
+    for offset, length, _, _ in layout.pointers(page):
+        if length >= 2 * struct.calcsize(layout.word):
+            signature, columns = struct.unpack_from(f"{layout.order}2{layout.word}", page, offset)
+            if signature & 0xFFFFFFFF == _SAS_COLUMN_COUNT:
+                return int(columns)
+    return 0
+
+
 @dataclass(frozen=True, slots=True)
 class _SasLayout:
     order: str
@@ -243,9 +270,7 @@ class _SasLayout:
         if type_ & _SAS_INDEX:
             return 0, False
         rows, has_metadata = blocks - subheaders if type_ & _SAS_PAGE_TYPE == _SAS_MIXED else 0, False
-        pointers = page[4 * word_bytes + 8 :][: 3 * word_bytes * subheaders]
-        pointer = f"{self.order}2{self.word}BB{word_bytes - 2}x"
-        for offset, length, compression, may_be_row in struct.iter_unpack(pointer, pointers):
+        for offset, length, compression, may_be_row in self.pointers(page):
             if not length or compression == _SAS_TRUNCATED:
                 continue
             if compression == _SAS_COMPRESSED or (
@@ -255,6 +280,13 @@ class _SasLayout:
             else:
                 has_metadata = True
         return rows, has_metadata
+
+    def pointers(self, page: bytes) -> Iterator[tuple[int, ...]]:
+        """(offset, length, compression, whether it may be a row) of each subheader on the page."""
+        word_bytes = struct.calcsize(self.word)
+        (subheaders,) = struct.unpack_from(f"{self.order}H", page, 4 * word_bytes + 4)
+        pointers = page[4 * word_bytes + 8 :][: 3 * word_bytes * subheaders]
+        return struct.iter_unpack(f"{self.order}2{self.word}BB{word_bytes - 2}x", pointers)
 
     def file_of(self, file: BinaryIO, pages: list[int]) -> BinaryIO:
         file.seek(0)

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.base.file_limits import CELLS, RECORD_BYTES_MAX, OversizedError, require_row_size, require_shape
+from node.base.file_limits import CELLS, require_row_size, require_shape
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.encoding import ENCODING_ADVICE, decode_undeclared
 from node.tables.errors import TableError, reporting_limits
@@ -19,12 +19,13 @@ from node.tables.readstat.chunks import (
     Chunk,
     UnsupportedFileError,
     by_offset,
+    header_too_large,
     sas_chunks,
     sav_chunks,
     sav_rows_min,
-    sav_width,
     xpt_chunks,
 )
+from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stata import dta_chunks, read_layout
 from node.tables.sources import TableSource
 
@@ -71,9 +72,8 @@ class StatisticalFile:
         self._function = getattr(pyreadstat, _FUNCTIONS[source.kind])
         self._errors = (pyreadstat.ReadstatError, pyreadstat.PyreadstatError)
         with source.open() as file, self._reporting_damage():
+            require_shape(columns=columns_min(source))
             self._layout = read_layout(file, source.size_bytes) if source.kind == "dta" else None
-            if source.kind == "sav":
-                sav_width(file)
             self._encoding = encoding or self._declared_encoding(file)
             self._metadata = metadata = self._call(file, metadataonly=True, encoding=_BYTES)[1]
             self._data_start = file.tell()
@@ -184,8 +184,7 @@ class StatisticalFile:
         except self._errors as error:
             if str(error) != _ALLOCATION_REFUSED:
                 raise
-            advice = "export it again, without its longest texts"
-            raise OversizedError(RECORD_BYTES_MAX, "bytes in a text or a part of the header", advice) from error
+            raise header_too_large() from error
         finally:
             if reader.error is not None:
                 raise reader.error

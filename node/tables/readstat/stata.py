@@ -12,11 +12,14 @@ from typing import Any, BinaryIO
 
 import numpy as np
 
-from node.base.file_limits import CELLS, RECORD_BYTES_MAX, TEXT, OversizedError, require_row_size, require_shape
+from node.base.file_limits import CELLS, TEXT, require_row_size, require_shape
 from node.tables.raw import BATCH_BYTES
 from node.tables.readstat.chunks import Chunk
 
 _START = re.compile(rb"<stata_dta><header><release>(11[789])</release><byteorder>(LSF|MSF)</byteorder><K>")
+_OLD_START = re.compile(rb"[\x68-\x73][\x01\x02]\x01")
+"""The release, the byte order and the file type."""
+_ORDERS = {b"LSF": "<", b"MSF": ">"}
 _MAP = b"</header><map>"
 _HEAD_BYTES = 1 << 10
 _STRL = 32768
@@ -39,13 +42,22 @@ class Layout:
     """The length of each long text, by the eight bytes with which a cell refers to it."""
 
 
+def dta_columns(file: BinaryIO) -> int:
+    """The number of columns that the header declares; 0 if it is not a Stata header."""
+    file.seek(0)
+    head = file.read(_HEAD_BYTES)
+    if start := _START.match(head):
+        return int(struct.unpack_from(_ORDERS[start[2]] + _FORMATS[start[1]][0], head, start.end())[0])
+    return int.from_bytes(head[4:6], "big" if head[1] == 1 else "little") if _OLD_START.match(head) else 0
+
+
 def read_layout(file: BinaryIO, size_bytes: int) -> Layout | None:
     """None for an older format, which has no long texts and at most 32,767 columns."""
     file.seek(0)
     head = file.read(_HEAD_BYTES)
     if (start := _START.match(head)) is None:
         return None
-    order = "<" if start[2] == b"LSF" else ">"
+    order = _ORDERS[start[2]]
     column_format, row_format, _ = _FORMATS[start[1]]
     columns, rows = struct.unpack_from(f"{order}{column_format}7x{row_format}", head, start.end())
     require_shape(columns=columns, rows=rows)
@@ -94,8 +106,7 @@ def _text_lengths(file: BinaryIO, release: bytes, order: str) -> dict[int, int]:
     header, lengths = struct.Struct(f"{order}I{row_format}xI"), {}
     while file.read(3) == b"GSO":
         column, row, length = header.unpack(file.read(header.size))
-        if length > RECORD_BYTES_MAX:
-            raise OversizedError(RECORD_BYTES_MAX, "bytes in a text", "export it again, without its longest texts")
+        require_row_size(length)
         key = row << column_bits | column if order == "<" else column << (64 - column_bits) | row
         lengths[key] = length
         file.seek(file.tell() + length)

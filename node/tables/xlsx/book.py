@@ -83,7 +83,7 @@ class Book:
             case "b":
                 return "true" if int(value) else "false"
             case "d":
-                return _time_text(from_ISO8601(value))
+                return _time_text(from_ISO8601(value))  # type: ignore[no-untyped-call]
             case _:
                 return unescape_text(value)
 
