@@ -12,12 +12,13 @@ A page gets the earliest format that shows its result as the latest does, so tha
 
 import hashlib
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports import format2
+from node.analytics.reports import format2, format3
 from node.analytics.reports.format1 import build as format1
 from node.analytics.reports.format1.inputs import read_analysis
 from node.analytics.reports.format1.render.markup import Markup, join, tag
@@ -35,7 +36,12 @@ from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.query_record import QueryRecord, read_query
 from node.ledger.errors import Unprovable, Untrusted
 
-_REPORTS: Final = {1: format1.build_report, 2: format2.build_report}
+_REPORTS: Final[dict[int, tuple[Callable[..., Any], Callable[..., Report]]]] = {
+    1: (read_analysis, format1.build_report),
+    2: (read_analysis, format2.build_report),
+    3: (format3.read_analysis, format3.build_report),
+}
+"""How each format reads a plan and a query, and builds the report."""
 FORMAT: Final = max(_REPORTS)
 """The latest format."""
 
@@ -91,7 +97,7 @@ def write_page(
     embedded = Embedded(query, prove_query(ledger, chain, lambda records: read_query(records, query)), state)
     record = _verify_record(genesis, embedded, verify)
     latest = _report(FORMAT, record, state)
-    version = next(each for each in _REPORTS if _report(each, record, state) == latest)
+    version = next(each for each in _REPORTS if _can_read(each, record) and _report(each, record, state) == latest)
     return _render(version, genesis, embedded, record, pack(encode(embedded)))[1]
 
 
@@ -149,8 +155,17 @@ def _report(version: int, record: QueryRecord, state: bytes) -> Report:
         raise AnalyticsError(f"the result was withheld. {outcome.message}")
     if outcome.result.get("sites") != list(record.study.terms.owners):
         raise Untrusted("the result names other sites than the study's data owners")
-    analysis = read_analysis(json.loads(record.plan), _asked(record))
-    return _REPORTS[version](outcome.result, analysis, record.incomplete)
+    read, build = _REPORTS[version]
+    return build(outcome.result, read(json.loads(record.plan), _asked(record)), record.incomplete)
+
+
+def _can_read(version: int, record: QueryRecord) -> bool:
+    """A format rejects the fields that were added to plans and queries after it."""
+    try:
+        _REPORTS[version][0](json.loads(record.plan), _asked(record))
+    except ValueError:
+        return False
+    return True
 
 
 def _asked(record: QueryRecord) -> object:

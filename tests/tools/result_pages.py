@@ -161,6 +161,13 @@ def record_unusual(folder):
     _save(folder, story, queries, plan, trimmed=True, dropped=True, uninformative=True)
 
 
+def record_checkboxes(folder):
+    fields = PLAN.model_dump()
+    fields["columns"]["died"]["checkbox"] = True
+    plan = parse_plan(fields)
+    _save(folder, StudyStory(plan=plan), {"count": Count(), "crosstab": Crosstab(row="sex", column="died")}, plan)
+
+
 def _save(folder, story, queries, plan, **changes):
     folder.mkdir(parents=True)
     (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
@@ -172,3 +179,4 @@ def _save(folder, story, queries, plan, **changes):
 if __name__ == "__main__":
     record(RECORDED / sys.argv[1])
     record_unusual(RECORDED / f"{sys.argv[1]}-unusual")
+    record_checkboxes(RECORDED / f"{sys.argv[1]}-checkboxes")

@@ -38,6 +38,7 @@ PROOF = re.compile(r'(?<=data-format="1">)[^<]*')
 FROZEN = {
     "format1/**/*.py": "054e5e49bad27df513efb0eac018b538172f0188eaa9158acd4f6f2ca2cc92fe",
     "format2.py": "f809a9b95b783b256cf823ef2136e848f31abdf2c53c7e78f45b990ed7c91f7b",
+    "format3.py": "2faa80baa402be4b7b7641b2ab2a08f85292200cae1abc8e1c390e8645926ea4",
 }
 QUERY = KaplanMeier(time="days", event="died", by="sex")
 
@@ -179,6 +180,13 @@ def test_only_format_1_leaves_a_column_unquoted_in_a_command():
 
     assert "--time-grid days; $(id)=FROM:TO:STEP" in " ".join(old["warnings"])
     assert "--time-grid 'days; $(id)=FROM:TO:STEP'" in " ".join(new["warnings"])
+
+
+def test_a_page_names_the_checkboxes_of_its_query():
+    count, table = ((RECORDED / "3-checkboxes" / f"{name}.html").read_text() for name in ("count", "crosstab"))
+
+    assert "died (an empty cell counts as no)" in table
+    assert "empty cell" not in count
 
 
 def test_a_page_is_not_rendered_from_a_query_with_an_unknown_field():

@@ -6,6 +6,7 @@ import numpy as np
 import onnxruntime
 import pyarrow as pa
 import pytest
+from typer.testing import CliRunner
 
 from node.analytics.data.amending import amend
 from node.analytics.data.choices import parse_choices
@@ -16,6 +17,7 @@ from node.analytics.spec.plan import decode_plan, encode_plan
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.authoring.files.jobfile import JobFileError, read_proposal, read_toml, terms_from_file
 from node.authoring.files.studyfile import new_study, read_study_file, study_text
+from node.cli.main import lepton
 from node.learning.backends import export_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
@@ -182,6 +184,15 @@ def test_a_study_keeps_missing_codes_and_omitted_columns_missing(tmp_path, code)
     assert not read_site(other, plan, parse_choices(omit=["smoker"])).frame.present("smoker").any()
     with pytest.raises(AnalyticsError, match="would count as no"):
         read_site(other, plan, read_as=parse_read_as([f"missing=smoker={code}"]))
+
+
+def test_local_statistics_count_empty_cells_as_no(tmp_path):
+    path = write(tmp_path / "rows.csv", smoker=marked("x"))
+
+    result = CliRunner().invoke(lepton, ["stats", "crosstab", "smoker", "died", "--data", str(path)])
+
+    assert "smoker (an empty cell counts as no)" in result.output
+    assert f" {np.sum(~SMOKES & (DIED == 0))} " in result.output
 
 
 def test_a_checkbox_survives_the_study_file_the_ledger_and_amendments(tmp_path):
