@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.tables.matching import category_patterns, fold, padded
+from node.tables.matching import category_patterns, fold, literal, padded
 from node.tables.read_as import parse_number
 from node.tables.typed import FALSE_TEXTS, TRUE_TEXTS, as_text, typed
 
@@ -35,6 +35,9 @@ _NUMBER_CHARACTERS_MAX: Final = 100
 _POINT_ZERO: Final = re.compile(r"(-?[0-9]+)\.0+")
 _NUMBER: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+|[1-9](\.[0-9]+)?[eE][+-][0-9]{1,3})")
 """R writes 100000 as 1e+05. Without the sign, 1E5 is a code."""
+_SEPARATORS: Final = ",.' "
+_GROUPED: Final = re.compile(rf"[1-9][0-9]{{0,2}}([{_SEPARATORS}])[0-9]{{3}}(\1[0-9]{{3}})*")
+"""A whole number with thousands separators. `_NUMBER` takes precedence for 1.234."""
 
 
 class Matcher:
@@ -216,7 +219,11 @@ def _by_key(names: Sequence[str], key: Callable[[str], _Key]) -> dict[_Key, str]
 
 def _number(text: str) -> Decimal | None:
     """Unlike a float, it keeps all the digits of a long code."""
-    return Decimal(text) if len(text) <= _NUMBER_CHARACTERS_MAX and _NUMBER.fullmatch(text) else None
+    if len(text) > _NUMBER_CHARACTERS_MAX:
+        return None
+    if _NUMBER.fullmatch(text):
+        return Decimal(text)
+    return Decimal(text.replace(grouped[1], "")) if (grouped := _GROUPED.fullmatch(text)) else None
 
 
 def _by_number(categories: Sequence[str], missing: Sequence[str]) -> dict[Decimal | None, str]:
@@ -283,4 +290,6 @@ def _number_pattern(number: Decimal) -> str:
     digits, power = (whole + fraction).strip("0"), number.adjusted()
     mantissa = digits[0] + (rf"\.{digits[1:]}0*" if digits[1:] else r"(?:\.0+)?")
     exponent = "[+-]0+" if not power else rf"\{power:+}"[:2] + f"0*{abs(power)}"
-    return padded(("-" if number < 0 else r"\+?") + f"(?:{fixed}|{mantissa}[eE]{exponent})")
+    groups = f"{int(whole):,}".split(",") if number > 0 and not fraction else []
+    grouped = [literal(mark.join(groups)) for mark in _SEPARATORS if len(groups) > (2 if mark == "." else 1)]
+    return padded("|".join([("-" if number < 0 else r"\+?") + f"(?:{fixed}|{mantissa}[eE]{exponent})", *grouped]))

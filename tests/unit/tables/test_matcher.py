@@ -136,6 +136,12 @@ def numbers(source):
     )
 
 
+def long_codes(source):
+    value, short = source.randrange(10**7, 10**8), source.randrange(10, 99) * 1000 + 1
+    same = {f"{value:,}".replace(",", source.choice(",.' ")): str(value), f"{short:,}": str(short)}
+    return [str(value), str(short)], ["-9"], same | {f"{value + 1:,}": OTHER, "-9": None}
+
+
 def codes(source):
     whole, part, gap = source.sample(range(3, 99), 3)
     names = [str(whole), f"{part}.1", "V10"]
@@ -151,7 +157,7 @@ def answers(source):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("generate", [words, numbers, codes, answers])
+@pytest.mark.parametrize("generate", [words, numbers, long_codes, codes, answers])
 def test_generated_texts_are_read_alike_in_every_format(tmp_path, generate, seed):
     categories, missing, meanings = generate(random.Random(seed))
     cells, expected = list(meanings), list(meanings.values())
