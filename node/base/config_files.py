@@ -75,6 +75,8 @@ def _parse(text: str, parse: Callable[[], Any]) -> Any:
         raise OversizedError(DIGITS_MAX, "digits in a number", "put it in quotes if it is a code")
     try:
         value = parse()
+    except ArithmeticError:
+        raise ValueError("a number's exponent is too large") from None
     except RecursionError:
         raise nested_too_deeply() from None
     require_shallow(value)

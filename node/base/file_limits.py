@@ -75,7 +75,8 @@ SAV_TEXT_BYTES_MAX: Final = 255
 """The format stores a longer text as several variables."""
 
 # Parquet
-PARQUET_VALUES: Final = Expansion(500_000_000, 2_000, "values")
+PARQUET_ROWS: Final = Expansion(10_000_000, 100, "rows")
+PARQUET_VALUES: Final = Expansion(100_000_000, 2_000, "values")
 PARQUET_FOOTER_BYTES_MAX: Final = 128 << 20
 PARQUET_LIST_MAX: Final = 1_000_000
 PARQUET_NESTING_MAX: Final = 100

@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.base.file_limits import PARQUET_VALUES, UNPACKED, require_row_size, require_shape
+from node.base.file_limits import PARQUET_ROWS, PARQUET_VALUES, UNPACKED, require_row_size, require_shape
 from node.tables.parquet_pages import DELTA_BYTE_ARRAY, DICTIONARY_ENCODINGS, Page, pages
 
 _NUMBER_BYTES: Final = 8
@@ -35,6 +35,7 @@ def group_sizes(
     groups = [metadata.row_group(index) for index in range(metadata.num_row_groups)]
     rows = max(metadata.num_rows, sum(max(0, group.num_rows) for group in groups))
     require_shape(rows=rows)
+    PARQUET_ROWS.require(rows, file_bytes)
     PARQUET_VALUES.require(rows * len(leaves), file_bytes)
     columns = [metadata.schema.column(leaf) for leaf in leaves]
     sizes, values = [], 0

@@ -93,8 +93,12 @@ CASES = {
         "2,000,000,000 rows",
     ),
     "run lengths.parquet": (
-        lambda path: oversized.repeated_parquet(path, pa.table({"a": np.zeros(10_000_000, np.int8)}), 60),
-        "500,000,000 values",
+        lambda path: oversized.repeated_parquet(path, pa.table({"a": np.zeros(10_000_000, np.int8)}), 6),
+        "10,000,000 rows",
+    ),
+    "values.parquet": (
+        lambda path: oversized.repeated_parquet(path, pa.table(dict.fromkeys("abcdefghijk", pa.nulls(10**6))), 10),
+        "100,000,000 values",
     ),
     "dictionary.parquet": (
         lambda path: oversized.dictionary_parquet(path, ["a" * MIB], np.zeros(100_000)),
@@ -135,6 +139,7 @@ CASES = {
         "50,000,000 cells",
     ),
 }
+SLOW = {"unclosed quote.tsv", "merged cells.xlsx", "prefixes.parquet", "padding.zsav", "inflated.zsav"}
 
 
 def read(path, **options):
@@ -142,7 +147,9 @@ def read(path, **options):
     return pa.Table.from_batches([batch.cells for batch in rows.batches]), rows
 
 
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.long) if name in SLOW else name for name in CASES]
+)
 def test_an_oversized_table_is_refused(tmp_path, name):
     write, limit = CASES[name]
     write(tmp_path / name)

@@ -59,6 +59,13 @@ def test_a_deeply_nested_json_job_is_refused(tmp_path, depth):
         read_job_file(tmp_path / "job.json")
 
 
+def test_an_exponent_beyond_any_decimal_is_an_error(tmp_path):
+    (tmp_path / "schema.toml").write_text("a = 1e" + "9" * 30)
+
+    with pytest.raises(SchemaFileError, match="exponent is too large"):
+        read_schema_file(tmp_path / "schema.toml")
+
+
 def test_dots_digits_and_brackets_in_strings_and_comments_do_not_count():
     text = "a." * 100 + "[" * 100 + "9" * 2_000
     strings = [f'"\\"{text}"', f"'{text}'", f'"""\n""{text}\\"""""', f"'''\n''{text}'''''", f"1 # {text}"]
