@@ -36,6 +36,10 @@ class JobForm:
         """The inverse of `ledger_rounds`."""
         return rounds
 
+    def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+        """The file's recipe without the improvements that the network cannot use yet, and notes that say so."""
+        return recipe, ()
+
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""
         if recipe.checkboxes and protocol < CHECKBOX_SINCE:
@@ -67,6 +71,9 @@ class _TreeForm(JobForm):
     def file_rounds(self, recipe: Recipe, rounds: int) -> int:
         assert isinstance(recipe.model, Trees)
         return recipe.model.n_estimators
+
+    def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+        return tree_job.for_protocol(recipe, protocol)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         assert isinstance(recipe.model, Trees)

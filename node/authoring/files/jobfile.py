@@ -29,7 +29,7 @@ from node.base.config_files import parse_json, parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
-from node.base.types import OrgId, is_org_id
+from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
 from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
@@ -268,12 +268,13 @@ class JobFile(StrictModel):
 
     def proposal(self, file: Path, count: int, protocol: int) -> "JobProposal":
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
-        terms = self.terms(file, count)
+        recipe, notes = form_of(self.family).for_protocol(self.recipe, protocol)
+        terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
         count = len(terms.participants) or count
         with _blaming(file):
             self._check_participants(count)
         if self.family.is_exact:
-            return JobProposal(terms, exact_options(count))
+            return JobProposal(terms, exact_options(count), notes)
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
@@ -286,7 +287,7 @@ class JobFile(StrictModel):
             refusal = why_not_early_start(EarlyStartTerms(aggregation_terms(terms, options), self.start_with), count)
         if refusal is not None:
             raise JobFileError(f"{file}: {refusal.reason}")
-        return JobProposal(terms, options, (reason,) if reason else ())
+        return JobProposal(terms, options, (*notes, reason) if reason else notes)
 
     def check(self, file: Path) -> "JobProposal":
         """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.
@@ -301,7 +302,7 @@ class JobFile(StrictModel):
         # The default minimum grows with the network, so only the real proposal can tell whether it is too high.
         is_undecided = not self.participants and self.minimum is None and start_with < count
         job = self.model_copy(update={"start_with": None}) if is_undecided else self
-        proposal = job.proposal(file, count, AGGREGATION_SINCE)
+        proposal = job.proposal(file, count, PROTOCOL_VERSION)
         size, program = len(proposal.terms.recipe), JobSpec.parse(proposal.terms.recipe).program
         # A source that is named by its digest is removed from the recipe before the proposal.
         if (program is None or program.sha256 is None) and size > RECIPE_BYTES_MAX:

@@ -86,6 +86,17 @@ def recipe_with_rounds(recipe: Mapping[str, Any], rounds: int, patience: int | N
     return {**recipe, "model": {**recipe["model"], "n_estimators": rounds, **stopping}}
 
 
+def for_protocol(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+    """Fall back to version 1 before the vote, so that an unedited draft can still be proposed."""
+    if protocol >= NEWER_SETTINGS_SINCE or recipe["model"].get("version") != SHARED_PLACES_VERSION:
+        return recipe, ()
+    note = (
+        f"The network has protocol version {protocol}, so the job uses `version = 1`, in which a member adds at most "
+        "64 categories to a column. To keep up to 255, run `lepton network upgrade` and propose the job again."
+    )
+    return {**recipe, "model": {name: value for name, value in recipe["model"].items() if name != "version"}}, (note,)
+
+
 def why_too_new(trees: Trees, protocol: int) -> str:
     """Name a setting that the members of a network with this protocol version may be unable to read, if any."""
     if protocol >= NEWER_SETTINGS_SINCE:

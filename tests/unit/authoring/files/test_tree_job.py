@@ -156,6 +156,13 @@ def test_settings_that_earlier_releases_cannot_read_need_protocol_4(setting):
         proposed.call(3)
 
 
+def test_a_draft_falls_back_to_version_1_before_protocol_4():
+    proposed = read_proposal(FILE, job=job({"version": 2}), count=4, protocol=3)
+
+    assert proposed.call(3) == proposal(job()).call(3)
+    assert "at most 64 categories" in proposed.notes[0]
+
+
 def test_a_recipe_without_constraints_keeps_its_encoding():
     assert "monotone_constraints" not in model_of(proposal(job())).model_dump()
 
