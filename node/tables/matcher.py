@@ -71,6 +71,8 @@ class Matcher:
             self._truths = _yes_no_aliases(categories) if len(categories) == 2 else {}
         self._seen: dict[Decimal | None, str] = {}
         self._zeros_matter = self._has_two = False
+        self.depends_on_other_cells = False
+        """Whether a cell has failed to match only because of another value in the column."""
 
     def observe(self, texts: Iterable[str]) -> None:
         """Take note of values that the column has. They can rule out a match of other values."""
@@ -121,10 +123,12 @@ class Matcher:
         name = self._numbers.get(_number(text)) if self._numbers else None
         if name is not None and (name in self._missing or not self._zeros_matter):
             return name
+        truth = self._truths.get(fold(text))
         # In a column of 1 and 2, the 1 may mean either.
-        if not self._truths or (self._has_two and fold(text).isdigit()):
-            return text
-        return self._truths.get(fold(text), text)
+        if truth is not None and not (self._has_two and fold(text).isdigit()):
+            return truth
+        self.depends_on_other_cells |= name is not None or truth is not None
+        return text
 
     def _study_spelling(self, text: str) -> str:
         if text in self._exact:

@@ -57,7 +57,7 @@ def _describe(recipe: Recipe, path: Path, read_as: Sequence[str]) -> str:
     names = {*numeric, *closed}
     for batch in checked_batches(path, opened.batches):
         table = pa.Table.from_batches([batch.cells])
-        table = table.filter(pa.array(is_example(recipe, table, Matching.of(opened, read_as))))
+        table = table.filter(pa.array(is_example(recipe, table, Matching.of(recipe, opened, read_as))))
         for name in names:
             found = pc.value_counts(as_text(plain(table[name].combine_chunks())).drop_null())
             counts[name].update(dict(zip(*(field.to_pylist() for field in found.flatten()), strict=True)))

@@ -49,12 +49,19 @@ class Matching:
     """See `tables.Rows.rounded`."""
     categories: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """A trained model's categories, which include those that members added."""
+    is_private: bool = False
+    """Whether the rows train a private job, in which no row may change how another is read."""
 
     @classmethod
     def of(
-        cls, opened: tables.Rows, read_as: Sequence[str], categories: Mapping[str, Sequence[str]] | None = None
+        cls,
+        recipe: Recipe,
+        opened: tables.Rows,
+        read_as: Sequence[str],
+        categories: Mapping[str, Sequence[str]] | None = None,
     ) -> "Matching":
-        return cls("job" if LEGACY_MATCHING in read_as else None, opened.rounded, categories or {})
+        is_private = recipe.privacy is not None and categories is None
+        return cls("job" if LEGACY_MATCHING in read_as else None, opened.rounded, categories or {}, is_private)
 
     def matcher(self, declared: Categorical) -> Matcher:
         listed = set(declared.categories)
@@ -265,6 +272,11 @@ def _match(declared: Categorical, column: _Column) -> _Matched:
     encoded, matcher = column.cells.dictionary_encode(), column.matching.matcher(declared)
     texts = [text or "" for text in cell_texts(encoded.dictionary)]
     indices, names = encoded.indices.fill_null(len(texts)).to_numpy(), matcher.spellings(texts)
+    if column.matching.is_private and matcher.depends_on_other_cells:
+        raise LearnerError(
+            f"Column {declared.name} has ambiguous codes, such as 4.1 beside 4.10, or 1 beside 2 for yes and no. For a "
+            "private job, spell its values as the recipe does: map them with lepton data convert."
+        )
     known = {name: code for code, name in enumerate(declared.categories)} | dict.fromkeys(declared.missing, MISSING)
     codes = np.array([*(known.get(name, UNKNOWN) for name in names), MISSING], np.int32)[indices]
     respelled: Counter[str] = Counter()

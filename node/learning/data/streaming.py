@@ -174,7 +174,7 @@ class StreamedRows:
 def read_or_stream(recipe: Recipe, path: Path, split_key: bytes, read_as: Sequence[str] = ()) -> Rows | StreamedRows:
     """Validate the labelled rows, and load them if they are few. Raises `LearnerError`."""
     version, opened = _version_of(path), open_columns(recipe, path, labelled=True, read_as=read_as)
-    file = _File(path, version, opened, Matching.of(opened, read_as))
+    file = _File(path, version, opened, Matching.of(recipe, opened, read_as))
     if file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
         rows = collect_rows(recipe, path, file.opened, labelled=True, read_as=read_as)
         _release_memory()

@@ -122,7 +122,7 @@ def collect_rows(
     table, rows = joined(checked_batches(path, opened.batches))
     if not table.num_rows:
         raise LearnerError(f"{path.name} has no rows.")
-    matching = Matching.of(opened, read_as, categories)
+    matching = Matching.of(recipe, opened, read_as, categories)
     kept = is_example(recipe, table, matching) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
     parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), matching, labelled=labelled)

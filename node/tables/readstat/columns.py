@@ -63,7 +63,7 @@ class Column:
             codes = [
                 code
                 for code in pc.unique(values).drop_null().to_pylist()
-                if _key(code) in declared or (code in labels and _key(labels[code]) in declared)
+                if _is_listed(code, self.missing_codes) or (code in labels and _key(labels[code]) in declared)
             ]
             found = {_key(name) for code in codes for name in (code, labels.get(code, code))}
             self.applied_codes.update(code for code in self.missing_codes if _key(code) in found)
@@ -195,6 +195,13 @@ def _truth_values(labels: Mapping[float | str, str]) -> dict[float | str, bool]:
 
 def _spelled(code: float | str) -> str:
     return str(code).removesuffix(".0")
+
+
+def _is_listed(code: float | str, codes: Collection[str]) -> bool:
+    """In a text variable, 4.1 and 4.10 are different codes."""
+    if isinstance(code, str):
+        return fold(code) in map(fold, codes)
+    return _key(code) in map(_key, codes)
 
 
 def _key(value: float | str) -> str:

@@ -7,6 +7,7 @@ from decimal import Decimal
 import numpy as np
 import polars as pl
 import pyarrow as pa
+import pyreadstat
 import pytest
 
 from node.analytics.data.drafting import draft_plan, local_plan
@@ -15,7 +16,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.base.read_hints import LEGACY_MATCHING
 from node.ml.ports import LearnerError
-from node.tables import file_source
+from node.tables import file_source, open_rows, parse_read_as
 from node.tables.matcher import merged_spellings
 from tests.tools.matching import (
     FORMATS,
@@ -205,6 +206,15 @@ def test_a_code_matches_in_a_stata_float(tmp_path):
 
     for reader in (job_file, job_option, study_file, study_option):
         assert reader(path, (), [99999999]) == [25e6, None]
+
+
+def test_a_missing_code_spares_an_equal_number_in_a_labelled_text_variable(tmp_path):
+    path, labels = tmp_path / "rows.sav", {"x": {"4.1": "other", "4.10": "infarct"}}
+    pyreadstat.write_sav(pl.DataFrame({"x": ["4.1", "4.10"]}), str(path), variable_value_labels=labels)
+
+    (batch,) = open_rows(file_source(path), read_as=parse_read_as(["missing=x=4.1"])).batches
+
+    assert batch.cells["x"].to_pylist() == [None, "infarct"]
 
 
 def test_a_code_in_a_column_of_lists_leaves_its_error(tmp_path):

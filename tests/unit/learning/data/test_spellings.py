@@ -12,6 +12,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
+from node.ml.ports import LearnerError
 from tests.tools.coded_rows import LOGISTIC, TREES
 
 ZIPS = ["01067", "04109", "10115"]
@@ -105,3 +106,15 @@ def test_notes_show_unknown_categories_that_are_not_rare(tmp_path, recipe, is_op
     assert "61 rows have" in notes[0]
     assert ", such as '1067', 'Mars' (some differ from a category only in leading zeros" in notes[0]
     assert "Jane" not in str(notes)
+
+
+@pytest.mark.parametrize(
+    ("categories", "cells", "other"), [(["4.1", "5"], ["4.10", "5"], "4.1"), (["No", "Yes"], ["1", "No", "Yes"], "2")]
+)
+def test_a_private_job_rejects_a_row_that_would_change_how_others_are_read(tmp_path, categories, cells, other):
+    privacy = {"epsilon": 4.0, "rounds": 3}
+    recipe = JobSpec.parse(job({**LOGISTIC, "privacy": privacy}, categories, open=False)).recipe
+
+    assert read_rows(recipe, write(tmp_path, cells), labelled=True).count == 30 * len(cells)
+    with pytest.raises(LearnerError, match="Column x has ambiguous codes"):
+        read_rows(recipe, write(tmp_path, [*cells, other]), labelled=True)
