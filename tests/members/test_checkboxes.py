@@ -1,10 +1,8 @@
 """Members that write a checkbox differently get the results of explicit yes and no."""
 
-from pathlib import Path
-
 import pytest
 
-from node.learning.spec.modelfile import open_model
+from tests.members.test_missing_codes import model_of
 from tests.tools.coded_rows import LOGISTIC, TREES, job_of
 from tests.tools.sharing import client
 from tests.tools.study_cluster import study_cluster
@@ -30,8 +28,7 @@ async def test_a_job_trains_the_model_of_explicit_values(tmp_path, recipe):
                 network.files[org].write_text(rows(*spelling))
             columns = [{"kind": "numeric", "name": "age"}, {"kind": "boolean", "name": "smoker"} | options]
             job = await network.run(job_of(recipe | {"columns": columns, "held_out": False}))
-            assert job["state"] == "done", job["reason"]
-            models.append(open_model(Path(job["model_path"]).read_bytes())[1])
+            models.append(model_of(job)[1])
 
     assert models[0] == models[1]
 
