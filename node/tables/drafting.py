@@ -96,6 +96,9 @@ def _update_column(column: DraftColumn, cells: Any) -> None:
         column.types = [kind for kind in column.types if kind not in ("integer", "number")]
     values_by_type = {}
     for kind in column.types:
+        if kind == "number" and "integer" in values_by_type:
+            values_by_type[kind] = values_by_type["integer"]
+            continue
         values, invalid = typed(kind, cells)
         if not pc.any(invalid).as_py():
             values_by_type[kind] = values

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from node.tables.errors import TableError
 from node.tables.matching import name_words
-from node.tables.missing_codes import Floats, find_codes_in_counts, is_customary_code
+from node.tables.missing_codes import find_codes_in_counts, is_customary_code
 from node.tables.raw import Numbers
 from node.tables.typed import as_text, plain, typed
 
@@ -46,14 +46,15 @@ def is_named_as_date(column: str) -> bool:
     return not _AMOUNT_NAME.search(name) and bool(_DATE_NAME.search(name) or _EVENT_NAME.search(name))
 
 
-def why_serial_dates(column: str, values: Floats) -> str:
+def why_serial_dates(column: str, cells: Any) -> str:
     """The evidence that a numeric column holds serial dates; empty if it doesn't. Salaries have the same values."""
-    name, values = " ".join(name_words(column)), values[values > 0]
-    if not len(values) or not is_named_as_date(column):
+    if not is_named_as_date(column):
         return ""
-    low, high = _ANY_DATES if _DATE_NAME.search(name) else _RECENT_DATES
+    values = typed("number", cells)[0].to_numpy(zero_copy_only=False)
+    values = values[values > 0]
+    low, high = _ANY_DATES if _DATE_NAME.search(" ".join(name_words(column))) else _RECENT_DATES
     plausible = values[(values >= low) & (values <= high)]
-    if len(plausible) < 0.95 * len(values):
+    if not len(values) or len(plausible) < 0.95 * len(values):
         return ""
     first, last = from_serials(pa.array([plausible.min(), plausible.max()]), "date32[day]").to_pylist()
     return f"{first} to {last}"

@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
-from node.tables.drafting import DraftColumn
+from node.tables.drafting import CATEGORIES_MAX, DraftColumn
 from node.tables.excel_dates import is_named_as_date
 from node.tables.matching import name_words
 from node.tables.typed import as_text, typed
@@ -59,6 +59,12 @@ _LONG_CODE_WORDS: Final = _NUMBER_WORDS | {
 """These name a code only if its numbers are long."""
 
 
+def count_distinct(column: DraftColumn, cells: Any) -> int:
+    """The number of distinct values. For many measurements, which are slow to count, it is only a lower bound."""
+    is_measured = column.counts is None and column.type == "number" and not _has_long_integers(column, cells)
+    return CATEGORIES_MAX + 1 if is_measured else int(pc.count_distinct(cells).as_py())
+
+
 def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
     """The evidence that the column identifies rows or people; empty if it doesn't."""
     is_long = _has_long_integers(column, cells)
@@ -99,7 +105,7 @@ def why_code(column: DraftColumn, cells: Any) -> str:
     # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
     if words and words[-1] in _CODE_WORDS | _ID_WORDS | {"code"} and not {"of", "in", "per", "by"} & set(words):
         return "by its name"
-    has_zeros = pc.any(pc.match_substring_regex(as_text(cells), f"^0[0-9]{{{CODE_DIGITS_MIN - 1},}}$")).as_py()
+    has_zeros = _any_match(as_text(cells), "^0[0-9]+$", CODE_DIGITS_MIN)
     return "it has leading zeros" if has_zeros else why_long_code(column, cells)
 
 
@@ -155,8 +161,15 @@ def _has_long_integers(column: DraftColumn, cells: Any) -> bool:
     if column.type != "number":
         return False
     texts = as_text(cells)
-    is_whole = pc.all(pc.match_substring_regex(texts, r"^-?[0-9]+(\.0+)?$")).as_py()
-    return bool(is_whole and pc.any(pc.match_substring_regex(texts, "[0-9]{19}")).as_py())
+    return bool(
+        _any_match(texts, "[0-9]{19}", 19) and pc.all(pc.match_substring_regex(texts, r"^-?[0-9]+(\.0+)?$")).as_py()
+    )
+
+
+def _any_match(texts: Any, pattern: str, length_min: int) -> bool:
+    """Whether a text matches. Measuring is much faster than matching, so shorter ones are skipped."""
+    long = texts.filter(pc.greater_equal(pc.binary_length(texts), length_min))
+    return bool(pc.any(pc.match_substring_regex(long, pattern)).as_py())
 
 
 def _is_named_as_identifier(column: DraftColumn, cells: Any, distinct: int) -> bool:

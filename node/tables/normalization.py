@@ -6,6 +6,7 @@ the typographic minus sign.
 
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -17,8 +18,20 @@ _WIDE_NUMBER = f"^{_SIGN}?{_DIGIT}({_DIGIT}|{_SIGN}|[.,:/ \uff0c\uff0e\uff0f\uff
 _NOT_NORMALIZED = f"^[{BLANKS}]|[{BLANKS}]$|[\u0300-\u036f\uff10-\uff19]|^\u2212"
 
 
+def has_only(cells: Any, first: str, last: str) -> bool:
+    """Whether an array of strings certainly has only ASCII characters from `first` to `last`. Much faster than RE2."""
+    if not isinstance(cells, pa.StringArray) or not len(cells):
+        return False
+    _, offsets, content = cells.buffers()
+    start, end = np.frombuffer(offsets, np.int32)[[cells.offset, cells.offset + len(cells)]]
+    codes = np.frombuffer(content or b"", np.uint8)[start:end]
+    return start == end or bool(ord(first) <= codes.min() and codes.max() <= ord(last))
+
+
 def needs_normalizing(cells: Any) -> bool:
     """Whether `normalize_text` would change any cell."""
+    if has_only(cells, "!", "~"):
+        return False
     ends = (match(cells, blank) for match in (pc.starts_with, pc.ends_with) for blank in (" ", "\t", "\0"))
     if any(pc.any(mask).as_py() for mask in ends):
         return True

@@ -2,10 +2,11 @@
 
 Reading takes two passes: the first infers the format of numbers, dates and missing values, and the second yields the
 rows in standard form. Cells stored as text stay text. Rows are numbered from 1, starting below the header. An
-unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count.
+unreadable row is reported and skipped, but keeps its number. Memory use is independent of the row count, unless the
+caller has the rows kept in memory between the passes.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -33,7 +34,6 @@ from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
-from node.tables.workbook import read_workbook
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +75,14 @@ def open_rows(
     missing: Mapping[str, Collection[str]] | None = None,
     numbers: Collection[str] | None = None,
     only: bool = False,
+    in_memory: bool = False,
     read_as: ReadAs = AUTO_DETECT,
 ) -> Rows:
     """Open a table. Raises `TableError` if the file is not a table or its format is ambiguous.
 
     `columns` are the names that a schema or job expects; a column that differs only in spelling is renamed to match.
     `texts` maps those that must be read as text to values that never count as missing. With `only`, all other columns
-    are ignored, whatever they contain.
+    are ignored, whatever they contain. `in_memory` parses the file only once, for a caller that loads all its rows.
 
     A column with value labels is read as labels or as codes, whichever match its values in `texts`, and as codes if it
     is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`. `missing` has
@@ -100,7 +101,7 @@ def open_rows(
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
     hints = resolve_hints(source.name, table.names, read_as)
     with reporting_limits(source.name):
-        scan = _scan(table, hints, read_as)
+        scan = _scan(table, hints, read_as, selected if in_memory else None)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
     notations |= dict.fromkeys(table.value_labels, Notation())
@@ -116,7 +117,7 @@ def open_rows(
         raise TableError(f"{source.name}, {ambiguities[0]}")
     dates = {}
     for name in (name for name in selected if name in hints.excel_dates):
-        serials = _batches(table, notations, {name: name}, scan, {})
+        serials = _batches(_non_empty(table), notations, {name: name}, scan, {})
         dates[name] = date_type(
             source.name, name, ((batch.cells[0], batch.rows) for batch in serials), read_as.real_in(name)
         )
@@ -138,9 +139,9 @@ def open_rows(
 
     def reread(wanted: Collection[str]) -> Iterator[Batch]:
         part = {old: new for old, new in names.items() if new in wanted}
-        return _batches(table.select(tuple(part)) if table.select else table, notations, part, scan, dates)
+        return _batches(_non_empty(table.select(tuple(part)) if table.select else table), notations, part, scan, dates)
 
-    batches = _batches(table, notations, names, scan, dates)
+    batches = _batches(scan.take_kept() if in_memory else _non_empty(table), notations, names, scan, dates)
     return Rows(
         tuple(names.values()),
         types,
@@ -173,6 +174,9 @@ def _read(
         case "csv":
             table = read_delimited(source, read_as)
         case "xlsx":
+            # Importing openpyxl takes as long as reading most CSV files.
+            from node.tables.workbook import read_workbook
+
             table = read_workbook(source, read_as)
         case "jsonl":
             table = read_json_lines(source)
@@ -240,6 +244,12 @@ class _Scan:
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
     empty: list[int] = field(default_factory=list)
+    kept: deque[Batch] = field(default_factory=deque)
+    """The non-empty rows, if the second pass is not to parse the file again."""
+
+    def take_kept(self) -> Iterator[Batch]:
+        while self.kept:
+            yield self.kept.popleft()
 
     def observe(self, batch: Batch) -> None:
         """Update the format statistics. Declared codes don't count: -9 says nothing about a column of dates."""
@@ -275,7 +285,7 @@ class _Scan:
         return notes
 
 
-def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs) -> _Scan:
+def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Sequence[str] | None) -> _Scan:
     """Scan all rows, holding back the last few until it is clear whether they are data, totals or footnotes."""
     scan = _Scan(FormatDetector(table.names), hints, "option" if read_as.is_legacy else None, table.rounded)
     tail: Batch | None = None
@@ -287,6 +297,8 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs) -> _Scan:
         non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()
+        if kept_columns is not None:
+            scan.kept.append(replace(non_empty, cells=non_empty.cells.select(kept_columns)))
         scan.rows = max([scan.rows, *batch.rows[-1:].tolist(), *(row.row for row in batch.broken[-1:])])
         require_shape(rows=scan.rows)
         if len(scan.empty) > EMPTY_ROWS_MAX:
@@ -323,34 +335,40 @@ def _unmatched_codes(
         cells = to_standard_form(scan.without_codes(name, cells), notations[name])
         return bool(scan.without(name, cells, [code]).null_count > cells.null_count)
 
-    for batch in part.batches():
-        cells = _data_rows(table, batch, scan).cells
+    for batch in _non_empty(part):
+        cells = _data_rows(batch, scan).cells
         pending = [(name, code) for name, code in pending if not occurs(cells[part.names.index(name)], name, code)]
         if not pending:
             break
     return pending
 
 
-def _data_rows(table: RawTable, batch: Batch, scan: _Scan) -> Batch:
-    """The batch without empty rows, totals and footnotes."""
-    non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
-    return slice_batch(non_empty, 0, int(np.searchsorted(non_empty.rows, scan.last_row, "right")))
+def _non_empty(table: RawTable) -> Iterator[Batch]:
+    for batch in table.batches():
+        yield without_empty_rows(batch) if table.is_hand_editable else batch
+
+
+def _data_rows(batch: Batch, scan: _Scan) -> Batch:
+    """The batch without totals and footnotes."""
+    return slice_batch(batch, 0, int(np.searchsorted(batch.rows, scan.last_row, "right")))
 
 
 def _batches(
-    table: RawTable, notations: Mapping[str, Notation], names: Mapping[str, str], scan: _Scan, dates: Mapping[str, str]
+    batches: Iterator[Batch],
+    notations: Mapping[str, Notation],
+    names: Mapping[str, str],
+    scan: _Scan,
+    dates: Mapping[str, str],
 ) -> Iterator[Batch]:
     """`dates` has the type of each column of Excel serial numbers."""
-    indices = [table.names.index(name) for name in names]
-    batches = table.batches()
     # A table without rows still has its columns.
-    empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in table.names], names=table.names)
+    empty_cells = pa.RecordBatch.from_arrays([pa.array([], pa.string()) for _ in names], names=list(names))
     first = next(batches, Batch(np.empty(0, np.int64), empty_cells, (), 0))
     for batch in chain([first], batches):
-        non_empty = _data_rows(table, batch, scan)
+        non_empty = _data_rows(batch, scan)
         columns = []
-        for index, name in zip(indices, names, strict=True):
-            cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(index)), notations[name])
+        for name in names:
+            cells = to_standard_form(scan.without_codes(name, non_empty.cells.column(name)), notations[name])
             # Only now is it known that 999,9 or 9.999 is a code.
             cells = scan.without(name, cells, scan.hints.missing.get(name, ()))
             columns.append(from_serials(cells, dates[name]) if name in dates else cells)

@@ -5,11 +5,14 @@ cell, null and NaN are missing. The `notation` module has already normalized for
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 from uuid import UUID
 
 import pyarrow as pa
 import pyarrow.compute as pc
+
+from node.tables.normalization import has_only
 
 ARROW: Final = {
     "boolean": pa.bool_(),
@@ -28,6 +31,10 @@ _SCHEMA_TYPES: Final = {
 }
 """The schema type for each of Arrow's type names."""
 _MAX_EXACT_FLOAT_INT: Final = float(1 << 53)
+_INTEGER_DIGITS_MAX: Final = 18
+_PLAIN_LENGTHS: Final = {"integer": _INTEGER_DIGITS_MAX, "number": 300}
+"""Texts of this length cannot overflow."""
+_SAMPLE_CELLS: Final = 100
 TRUE_TEXTS: Final = (
     "true",
     "1",
@@ -59,7 +66,7 @@ FALSE_TEXTS: Final = (
 _TRUE: Final = pa.array(TRUE_TEXTS)
 _BOOLEAN: Final = pa.array([*TRUE_TEXTS, *FALSE_TEXTS])
 """Boolean spellings in several languages."""
-_INTEGER: Final = r"^-?[0-9]{1,18}(\.0+)?$"
+_INTEGER: Final = rf"^-?[0-9]{{1,{_INTEGER_DIGITS_MAX}}}(\.0+)?$"
 _NUMBER: Final = r"^[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?$"
 _TIME_OF_DAY = r"([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9](\.[0-9]{1,6})?)?"
 _ZONE = r"(Z|[+-][0-9]{2}:[0-9]{2})"
@@ -197,7 +204,22 @@ def _finite(cells: Any) -> tuple[Any, Any]:
     return _null_invalid(cells, pc.is_finite(cells))
 
 
+def _plain_numbers(schema_type: str, cells: Any) -> Any:
+    """The values if all cells are short numbers of digits, a minus sign and a point; else None.
+
+    For such cells, Arrow's cast accepts no more than the patterns do, and is several times as fast.
+    """
+    if has_only(cells, "-", "9") and (pc.max(pc.binary_length(cells)).as_py() or 0) <= _PLAIN_LENGTHS[schema_type]:
+        with suppress(pa.ArrowInvalid):
+            # A failed cast is slow, so a few cells are tried first.
+            cells[:_SAMPLE_CELLS].cast(ARROW[schema_type])
+            return cells.cast(ARROW[schema_type])
+    return None
+
+
 def _from_text(schema_type: str, cells: Any) -> tuple[Any, Any]:
+    if schema_type in _PLAIN_LENGTHS and (values := _plain_numbers(schema_type, cells)) is not None:
+        return values, _all_false(cells)
     match schema_type:
         case "boolean":
             lower = pc.utf8_lower(cells)

@@ -14,13 +14,11 @@ from typing import Any, BinaryIO, Protocol
 
 import pyarrow as pa
 import pyarrow.compute as pc
-from openpyxl import Workbook
 from pyarrow import csv, parquet
 
 from node.base.atomic_files import atomic_write
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
 from node.tables.errors import TableError
-from node.tables.excel import excel_cell
 from node.tables.formulas import escape_formulas
 from node.tables.typed import as_python, to_canonical_type, with_lossless_types
 
@@ -166,6 +164,8 @@ class _WorkbookWriter(TableWriter):
     """Writes an Excel sheet. openpyxl buffers the rows in a temporary file until `finish`."""
 
     def __init__(self, file: BinaryIO) -> None:
+        from openpyxl import Workbook
+
         self._file = file
         self._book = Workbook(write_only=True)
         self._sheet = self._book.create_sheet("rows")
@@ -181,6 +181,8 @@ class _WorkbookWriter(TableWriter):
         self._book.save(self._file)
 
     def _append(self, row: Sequence[Any]) -> None:
+        from node.tables.excel import excel_cell
+
         self._rows += 1
         if self._rows > SHEET_ROWS_MAX:
             raise TableError(f"an Excel sheet holds at most {SHEET_ROWS_MAX} rows: write a CSV or Parquet file")

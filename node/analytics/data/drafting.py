@@ -67,6 +67,7 @@ from node.tables.matcher import cell_texts, merged_spellings
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
+from node.tables.persons import person_column_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
@@ -137,14 +138,16 @@ class _Column:
 
 def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
-    rows, entries = _read(source, read_as, lambda column: _shared(column, k, read_as.real_in(column.info.name)))
+    rows, table, entries = _read(source, read_as, lambda column: _shared(column, k, read_as.real_in(column.info.name)))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
     ]
     for name in times[TIME_COLUMNS_MAX:]:
         if (column := entries[name].column) is not None:
             entries[name] = replace(entries[name], column=column.model_copy(update={"time_grid": ()}))
-    return _draft(source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(source, read_as, k)))
+    return _draft(
+        source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(person_column_in(table), k))
+    )
 
 
 def local_plan(
@@ -157,25 +160,27 @@ def local_plan(
     """
     spellings = match_names(names, column_names(source, read_as)) if names else {}
     own_factors = {*factors, *(own for own, name in spellings.items() if name in factors)}
-    _, entries = _read(source, read_as, lambda column: _local(column, column.info.name in own_factors))
+    *_, entries = _read(source, read_as, lambda column: _local(column, column.info.name in own_factors))
     entries = {spellings.get(name, name): entry for name, entry in entries.items()}
     return _draft(source, entries, {ALL: Cohort()}, K_DEFAULT, ())
 
 
-def _read(source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entry]) -> tuple[Rows, dict[str, _Entry]]:
-    rows = open_rows(source, read_as=read_as)
+def _read(
+    source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entry]
+) -> tuple[Rows, Any, dict[str, _Entry]]:
+    rows = open_rows(source, in_memory=True, read_as=read_as)
     require_readable(rows, source)
-    batches = [batch.cells for batch in rows.batches]
+    table = pa.Table.from_batches([batch.cells for batch in rows.batches])
     entries = {}
     for name in rows.names:
-        cells = pa.concat_arrays([plain(batch.column(name)) for batch in batches])
+        cells = plain(table[name].combine_chunks())
         why_not = _why_unusable(name, cells, rows.types[name])
         if why_not:
             entries[name] = _Entry(None, why_not)
         else:
             column = _summarize(name, cells, rows)
             entries[name] = _checkbox(column) or judge(column)
-    return rows, entries
+    return rows, table, entries
 
 
 def _draft(

@@ -1,12 +1,11 @@
 """Warns about a table with several rows per person."""
 
-from node.tables import TableSource, find_person_column
-from node.tables.read_as import ReadAs
+from node.tables import PersonColumn
 
 
-def person_notes(source: TableSource, read_as: ReadAs, k: int) -> tuple[str, ...]:
-    """A warning for the owner if a person id repeats. Raises `TableError`."""
-    if (column := find_person_column(source, read_as)) is None:
+def person_notes(column: PersonColumn | None, k: int) -> tuple[str, ...]:
+    """A warning for the owner if a person id repeats."""
+    if column is None:
         return ()
     return (
         f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows. The disclosure rules "

@@ -47,7 +47,9 @@ def off_grid(numbers: NDArray[np.float64], resolution: float) -> NDArray[np.bool
 
 def resolution_of(numbers: NDArray[np.float64]) -> float | None:
     """The coarsest of `RESOLUTIONS` that fits, if any."""
-    return next((resolution for resolution in RESOLUTIONS if not off_grid(numbers, resolution).any()), None)
+    # The first values rule out most resolutions.
+    likely = (resolution for resolution in RESOLUTIONS if not off_grid(numbers[:100], resolution).any())
+    return next((resolution for resolution in likely if not off_grid(numbers, resolution).any()), None)
 
 
 def is_marker(text: str) -> bool:

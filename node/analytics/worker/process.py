@@ -20,7 +20,7 @@ from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.programs.extra_files import digest_of
 from node.programs.serving import connect
-from node.tables import TableError, file_source
+from node.tables import TableError, file_source, find_person_column
 from node.tables.read_as import parse_read_as
 
 SELECTIONS_KEPT_MAX: Final = 4
@@ -62,7 +62,7 @@ class Worker:
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
         if request.again:
             source, read_as = file_source(Path(request.table.path)), parse_read_as(request.table.read_as)
-            notes += person_notes(source, read_as, site.plan.k)
+            notes += person_notes(find_person_column(source, read_as), site.plan.k)
         return Loaded(
             rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems
         ), ()

@@ -85,7 +85,7 @@ def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> t
 
 
 def _serials(name: str, cells: Any, file_kind: str) -> list[str]:
-    if not (evidence := why_serial_dates(name, _numbers(cells))):
+    if not (evidence := why_serial_dates(name, cells)):
         return []
     advice = f"draft again with --read-as {shlex.quote(f'excel-date={name}')}"
     if file_kind in STATISTICAL_KINDS:

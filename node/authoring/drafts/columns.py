@@ -22,7 +22,14 @@ from node.tables import (
 )
 from node.tables.checkboxes import count_marks, is_checkbox
 from node.tables.compact_dates import date_layout, times_of
-from node.tables.identifiers import IDENTIFIER_ROWS_MIN, is_named_as_count, why_code, why_identifier, why_long_code
+from node.tables.identifiers import (
+    IDENTIFIER_ROWS_MIN,
+    count_distinct,
+    is_named_as_count,
+    why_code,
+    why_identifier,
+    why_long_code,
+)
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical, except for trees."""
@@ -80,7 +87,7 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, sp
         return Input(column.name, why_not="all values are missing")
     if is_checkbox(column.name, cells, column.markers):
         return Input(column.name, "boolean", checkbox=True, remarks=(count_marks(cells).assumption,))
-    distinct = pc.count_distinct(cells).as_py()
+    distinct = count_distinct(column, cells)
     if distinct > 1 and (dates := _compact_dates(column, cells)):
         return dates
     if evidence := why_identifier(column, cells, distinct):
@@ -251,7 +258,7 @@ def _needs_log(numbers: np.ndarray[Any, Any]) -> bool:
 def _skew(numbers: np.ndarray[Any, Any]) -> float:
     deviation = numbers - numbers.mean()
     spread = np.sqrt(np.mean(deviation**2))
-    return 0.0 if spread == 0 else abs(float(np.mean((deviation / spread) ** 3)))
+    return 0.0 if spread == 0 else abs(float(np.mean(np.square(scaled := deviation / spread) * scaled)))
 
 
 def _missing_remarks(column: DraftColumn) -> tuple[str, ...]:

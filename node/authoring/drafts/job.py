@@ -5,7 +5,7 @@ not published. The daemon never imports this module, because it reads raw data.
 """
 
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
@@ -43,7 +43,6 @@ from node.learning.spec.recipe_checks import SURVIVAL_NOT_PRIVATE
 from node.ledger.contracts.schemas import SchemaColumn
 from node.ml.ports import LearnerError
 from node.tables import (
-    NA_VALUES,
     Batch,
     DraftColumn,
     PersonColumn,
@@ -177,11 +176,11 @@ def draft_from_rows(
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
     require_options(family, event=event)
     source, choice = file_source(path), parse_read_as(read_as)
-    rows = open_rows(source, read_as=choice)
+    rows = open_rows(source, in_memory=True, read_as=choice)
     label = _column_named(path.name, label, rows.names)
     event = _event_named(path.name, event, label, rows.names)
     if event is not None and rows.value_labels:
-        rows = open_rows(source, numbers=(label, event), read_as=choice)
+        rows = open_rows(source, numbers=(label, event), in_memory=True, read_as=choice)
     table, numbers = _load(path, rows, progress)
     codes: dict[str, Codes] = {}
     for name in filter(None, (label, event)):
@@ -212,8 +211,7 @@ def draft_from_rows(
     dated = [column.name for column in inputs if column.kind == "date"]
     read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
-    named = [column.name for column in inputs if column.kind == "categorical"]
-    texts = _texts(open_rows(source, columns=named, texts=dict.fromkeys(named, NA_VALUES), only=True, read_as=choice))
+    texts = {one.name: _texts(table[one.name], rows.markers[one.name]) for one in inputs if one.kind == "categorical"}
     inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
     inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table, source.kind)
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
@@ -374,10 +372,6 @@ def _label_of_schema(column: SchemaColumn) -> Input:
     return Input(column.name, "boolean") if is_binary else entry
 
 
-def _texts(rows: Rows) -> dict[str, set[str]]:
-    """The distinct strings in each column."""
-    texts: dict[str, set[str]] = {name: set() for name in rows.names}
-    for batch in rows.batches:
-        for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
-            texts[name].update(text for text in pc.unique(as_text(plain(cells))).to_pylist() if text)
-    return texts
+def _texts(cells: Any, markers: Collection[str]) -> set[str]:
+    """The distinct strings that a column has in the file."""
+    return {*markers, *filter(None, pc.unique(as_text(plain(cells.combine_chunks()))).to_pylist())}

@@ -118,7 +118,7 @@ def _hashed_rows(path: Path, key: bytes, group: str | None, rows: Rows | None) -
                 if group not in names:
                     raise LearnerError(f"{path.name} has no column {group}, which the job's held_out setting names.")
                 texts = [own or row for own, row in zip(_join_cells(cells, [group]), texts, strict=True)]
-            hashes.extend(_hash(row.encode(), key) for row in texts)
+            hashes.extend(_hash(row, key) for row in texts)
     except TableError as error:
         raise LearnerError(f"{error}.") from error
     return np.array(hashes, np.uint64) if rows is None else rows.select_kept(np.array(hashes, np.uint64))
@@ -167,14 +167,14 @@ def _clear_if_all(is_held_out: Mask) -> Mask:
     return is_held_out if not is_held_out.all() else np.zeros_like(is_held_out)
 
 
-def _join_cells(cells: Any, names: Sequence[str]) -> list[str]:
+def _join_cells(cells: Any, names: Sequence[str]) -> list[bytes]:
     """Join each row's non-empty cells into one string, independent of the column order."""
     columns = [as_text(plain(cells.column(name))) for name in sorted(names)]
     columns = [pc.if_else(pc.equal(column, ""), pa.scalar(None, pa.string()), column) for column in columns]
     # Arrow drops rows in which every value is null, so start each row with an empty string.
-    start = pa.array([""] * len(cells), pa.string())
+    start = pa.repeat("", len(cells))
     joined = pc.binary_join_element_wise(start, *columns, _SEPARATOR, null_handling="skip")
-    texts: list[str] = joined.to_pylist()
+    texts: list[bytes] = joined.cast(pa.binary()).to_numpy(zero_copy_only=False).tolist()
     return texts
 
 

@@ -44,7 +44,7 @@ def read_rows(
 
     For a trained model, pass its `categories`, which include those that members added. Raises `LearnerError`.
     """
-    opened = open_columns(recipe, path, labelled=labelled, read_as=read_as)
+    opened = open_columns(recipe, path, labelled=labelled, read_as=read_as, in_memory=True)
     return collect_rows(recipe, path, opened, labelled=labelled, read_as=read_as, categories=categories)
 
 
@@ -53,7 +53,7 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
 
     Value labels don't replace the ids, and one such as "Unknown" makes its id missing. Raises `LearnerError`.
     """
-    opened = _open(path, (*rows.read_as, "codes"), columns=[column], texts={column: ()}, only=True)
+    opened = _open(path, (*rows.read_as, "codes"), columns=[column], texts={column: ()}, only=True, in_memory=True)
     if column not in opened.names:
         raise LearnerError(f"{path.name} is missing the column {column}, which the recipe requires.")
     table, numbers = joined(checked_batches(path, opened.batches))
@@ -67,11 +67,19 @@ def read_cells(path: Path, column: str, rows: Rows) -> tuple[pa.Array, RowNumber
     return cells.cast(pa.float32(), safe=False) if column in opened.rounded else cells, numbers
 
 
-def open_columns(recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = ()) -> tables.Rows:
+def open_columns(
+    recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = (), in_memory: bool = False
+) -> tables.Rows:
     """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
     required = [column.name for column in recipe.columns] + (label_columns(recipe) if labelled else [])
     opened = _open(
-        path, read_as, columns=required, texts=_listed_values(recipe), missing=_missing_values(recipe), only=True
+        path,
+        read_as,
+        columns=required,
+        texts=_listed_values(recipe),
+        missing=_missing_values(recipe),
+        only=True,
+        in_memory=in_memory,
     )
     missing_columns = [name for name in required if name not in opened.names]
     if missing_columns:

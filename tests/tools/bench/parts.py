@@ -15,7 +15,6 @@ from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.growth import COUNT, measure_growth
-from tests.tools.bench.jobcheck import measure_job_check
 from tests.tools.bench.memory import measure_memory
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.namespaces import why_unavailable
@@ -31,6 +30,7 @@ from tests.tools.bench.sources import measure_sources
 from tests.tools.bench.startup import COMMANDS, measure_startup
 from tests.tools.bench.state import measure_state
 from tests.tools.bench.syncs import measure_syncs
+from tests.tools.bench.table_commands import TABLE_COMMANDS, measure_commands, measure_job_check
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.tools.bench.traffic import measure_traffic
 from tests.tools.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
@@ -205,6 +205,7 @@ PARTS: Mapping[str, Benchmark] = {
         SCALING_METRICS, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
     ),
     "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
+    "tables-commands": Benchmark(tuple(TABLE_COMMANDS), lambda place: measure_commands(place.root), seconds_max=600),
     "gigabyte": Benchmark(
         ("table_speed_over_pyarrow", "table_mb"),
         lambda place: measure_tables(place.root, LARGE_MB),

@@ -125,13 +125,13 @@ def test_9999_is_a_date_only_among_other_dates_of_its_time(tmp_path):
 
 
 def test_serial_dates_are_recognized_by_name_and_values():
-    serials = np.arange(45_000.0, 45_100)
+    serials = pa.array(np.arange(45_000.0, 45_100))
     dates = ["visit_date", "DOB", "admitted", "created_at", "Aufnahmedatum"]
     amounts = ["salary", "starting_salary", "paid_to_date", "candidate", "admission_cost", "x"]
 
     assert [name for name in dates + amounts if why_serial_dates(name, serials)] == dates
     assert why_serial_dates("visit_date", serials) == "2023-03-15 to 2023-06-22"
-    assert not why_serial_dates("visit_date", serials - 44_000)
+    assert not why_serial_dates("visit_date", pa.array(np.arange(1_000.0, 1_100)))
 
 
 @pytest.mark.parametrize("name", ["patient_id", "PatientID", "USUBJID", "id", "mrn", "subject", "customer no"])

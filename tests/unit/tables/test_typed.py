@@ -1,5 +1,6 @@
 """Cells as typed values, on a machine that has no time zones, as many container images."""
 
+import random
 import subprocess
 import sys
 
@@ -35,3 +36,16 @@ def test_decimals_become_the_same_floats_as_their_text(type_) -> None:
     numbers, _ = typed("number", pa.array(texts).cast(type_))
 
     assert numbers.to_pylist() == [float(text) for text in texts]
+
+
+@pytest.mark.parametrize("kind", ["integer", "number"])
+def test_a_number_is_read_the_same_whatever_else_is_in_its_column(kind):
+    rng = random.Random(0)
+    texts = ["".join(rng.choices("0123456789-./", [3] * 10 + [4, 4, 1], k=rng.randint(1, 4))) for _ in range(600)]
+    texts += ["", "9" * 18, "9" * 19, "-" + "9" * 18, "9" * 300, "9" * 400, "0x10", "1e0005", "inf", "+1", " 1"]
+
+    for text in texts:
+        alone = typed(kind, pa.array(["word", text, None]).slice(1))
+        beside_a_word = typed(kind, pa.array([text, None, "word"]))
+
+        assert [part.to_pylist() for part in alone] == [part.to_pylist()[:2] for part in beside_a_word], text

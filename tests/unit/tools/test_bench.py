@@ -139,6 +139,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "peers": ("averaging_over_hivemind", "secure_over_hivemind"),
         "scaling": tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in (4, 8, 16)),
         "tables": ("table_speed_over_pyarrow", "table_mb"),
+        "tables-commands": ("job_new_over_pyarrow", "study_new_over_pyarrow", "job_check_over_pyarrow"),
         "gigabyte": ("table_speed_over_pyarrow", "table_mb"),
         "sources": ("snapshot_over_copy", "snapshot_memory_growth"),
         "jobcheck": ("job_check_mb",),

@@ -12,7 +12,7 @@ from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, p
 from node.analytics.worker.messages import Compared
 from node.app.daemon.studies.versions import version_warning, why_too_similar
 from node.app.folder.approved_data import SelectedDataSet
-from node.tables import file_source
+from node.tables import file_source, find_person_column
 from node.tables.read_as import AUTO_DETECT
 
 PLAN = parse_plan(
@@ -91,4 +91,4 @@ def test_large_difference_warns_about_cohorts_with_a_small_one(table):
 def test_warning_only_if_a_person_id_repeats(table, visits, warnings):
     source = table("rows.csv", [(n // visits, n) for n in range(40)], "patient_id,age")
 
-    assert len(person_notes(source, AUTO_DETECT, 5)) == warnings
+    assert len(person_notes(find_person_column(source), 5)) == warnings
