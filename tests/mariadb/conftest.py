@@ -2,14 +2,13 @@
 
 import pytest
 
+from tests.tools.mariadb import running_server
+
 from node.edge.databases import Database
 
 
 @pytest.fixture(scope="session")
 def private_server():
-    # Imported here, because the default suite has no PyMySQL.
-    from tests.tools.mariadb import running_server
-
     with running_server() as server:
         yield server
 

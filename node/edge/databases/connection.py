@@ -108,7 +108,7 @@ def sqlite_file(url: str, folder: Path) -> Path | None:
 def _engine(database: Database) -> "Engine":
     is_postgresql = database.url.startswith("postgres")
     is_mysql = database.url.startswith(MYSQL_DIALECTS)
-    install = f"pip install '.[{'postgresql' if is_postgresql else 'sql'}]'{' PyMySQL' if is_mysql else ''}"
+    install = f"pip install '.[{'postgresql' if is_postgresql else 'mysql' if is_mysql else 'sql'}]'"
     try:
         from sqlalchemy import NullPool, create_engine, exc
     except ImportError:
