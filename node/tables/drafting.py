@@ -94,7 +94,7 @@ def _update_column(column: DraftColumn, cells: Any) -> None:
     if pa.types.is_boolean(cells.type):
         # Parquet booleans would otherwise also be accepted as numbers.
         column.types = [kind for kind in column.types if kind not in ("integer", "number")]
-    values_by_type = {}
+    values_by_type: dict[str, Any] = {}
     for kind in column.types:
         if kind == "number" and "integer" in values_by_type:
             values_by_type[kind] = values_by_type["integer"]

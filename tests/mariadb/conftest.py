@@ -2,9 +2,8 @@
 
 import pytest
 
-from tests.tools.mariadb import running_server
-
 from node.edge.databases import Database
+from tests.tools.mariadb import running_server
 
 
 @pytest.fixture(scope="session")
