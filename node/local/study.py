@@ -6,6 +6,7 @@ import io
 from collections.abc import Sequence
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyarrow import parquet
 
 from node.analytics.data.amending import amend
@@ -17,13 +18,16 @@ from node.authoring.files.studyfile import StudyFile, new_study, study_text
 from node.base.codec import encode
 from node.base.table_formats import TABLE_KINDS
 from node.learning.data.table import read_table
-from node.learning.spec.columns import Numeric
+from node.learning.spec.columns import Categorical, Numeric
+from node.learning.spec.recipe import Recipe
 from node.ledger.contracts import studies
 from node.ledger.contracts.studies.types import ANALYSTS_MAX
 from node.local.plan import Scenario, Share
 from node.local.processes import ClusterError, ProcessCluster
 from node.operator import Outcome
-from node.tables import TableSource, file_source, parse_read_as
+from node.tables import TableSource, file_source, parse_read_as, plain
+from node.tables.checkboxes import ticks
+from node.tables.matcher import Matcher, cell_texts
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 PROPOSAL_S_MAX = 60.0
@@ -60,7 +64,7 @@ def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> 
     """Draft from all rows, which are on this machine anyway, so that no site needs an amendment."""
     pooled = io.BytesIO()
     try:
-        tables = [read_table(share.train) for share in shares]
+        tables = [_spelled_alike(read_table(share.train), scenario.spec.recipe) for share in shares]
         parquet.write_table(pa.concat_tables(tables, promote_options="permissive"), pooled)
     except pa.ArrowException as error:
         raise ClusterError(f"the members' tables cannot be combined: {error}") from error
@@ -78,6 +82,22 @@ def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> 
     codes += _suspects(source, amend(draft.plan, missing=codes), read_as)
     study = new_study(scenario.title, draft, orgs, orgs[:ANALYSTS_MAX], datetime.date.today())
     return study.model_copy(update={"purpose": scenario.purpose, "plan": amend(draft.plan, missing=codes)})
+
+
+def _spelled_alike(table: pa.Table, recipe: Recipe) -> pa.Table:
+    """Spell categories and ticks as the job reads them. Pooled, each member's spelling would become a level."""
+    for column in (column for column in recipe.columns if column.name in table.column_names):
+        cells = plain(table[column.name].combine_chunks())
+        if isinstance(column, Categorical):
+            encoded, matcher = cells.dictionary_encode(), Matcher(column.categories, column.missing)
+            names = matcher.spellings([text or "" for text in cell_texts(encoded.dictionary)])
+            cells = pa.array(names, pa.string()).take(encoded.indices)
+        elif column.name in recipe.checkboxes:
+            cells = pc.if_else(ticks(cells)[0], "x", None)
+        else:
+            continue
+        table = table.set_column(table.column_names.index(column.name), column.name, cells)
+    return table
 
 
 def _choices(plan: Plan, share: Share) -> Choices:

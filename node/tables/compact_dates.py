@@ -1,5 +1,6 @@
-"""Dates and times that are written as one number, such as 20240131 or 20240131143000."""
+"""Dates and times that are written as one number, such as 20240131, and dates that stand for a missing one."""
 
+import shlex
 from typing import Any, Final
 
 import numpy as np
@@ -9,7 +10,7 @@ from numpy.typing import NDArray
 
 from node.tables.drafting import DraftColumn
 from node.tables.excel_dates import is_named_as_date
-from node.tables.typed import ARROW, typed
+from node.tables.typed import ARROW, as_text, typed
 
 VALID_SHARE_MIN: Final = 0.9
 """Of all eight-digit numbers with a plausible year, only 4% are dates."""
@@ -20,6 +21,8 @@ _NO_DATE: Final = (0, 99_999_999)
 """What systems without missing values store instead."""
 _YEARS: Final = (1850, 2150)
 _LAST_DAY: Final = 99_991_231
+_PLACEHOLDER: Final = "^(9999-?12|9999-|8888-|0001-01-01|1753-?01-?01|1800-?01-?01|1899-?12-?3[01]|1900-?01-?01)"
+_PLACEHOLDERS_MAX: Final = 5
 
 Integers = NDArray[np.int64]
 
@@ -58,6 +61,17 @@ def date_layout(column: DraftColumn, cells: Any) -> str:
         if is_plausible.mean() >= VALID_SHARE_MIN and (layout[0] == "Y" or (numbers % 1000).any()):
             return layout
     return ""
+
+
+def placeholder_dates(name: str, cells: Any) -> list[str]:
+    """For each date such as 9999-12-31, a remark that follows the column's name."""
+    texts = as_text(cells)
+    counts = pc.value_counts(texts.filter(pc.match_substring_regex(texts, _PLACEHOLDER))).to_pylist()
+    return [
+        f"has {entry['values']} in {entry['counts']:,} {'row' if entry['counts'] == 1 else 'rows'}, which probably "
+        f"means missing. If so, pass --missing {shlex.quote(name + '=' + entry['values'])} wherever you use this file"
+        for entry in counts[:_PLACEHOLDERS_MAX]
+    ]
 
 
 def _integers(cells: Any) -> Integers:

@@ -95,16 +95,18 @@ def why_identifier(column: DraftColumn, cells: Any, distinct: int) -> str:
 
 
 def why_code(column: DraftColumn, cells: Any) -> str:
-    """The evidence that an integer column holds codes, whose order and size mean nothing; empty if it doesn't."""
+    """The evidence that a numeric column holds codes, whose order and size mean nothing; empty if it doesn't."""
     if _has_long_integers(column, cells):
         is_round = pc.mean(pc.match_substring_regex(as_text(cells), r"000(\.0+)?$")).as_py() > 0.5
         return "" if is_round or is_named_as_quantity(column.name) else "it has 19 or more digits"
+    words = name_words(column.name)
+    # Diagnosis codes such as 250.10 have a point.
+    endings = {"integer": _CODE_WORDS | _ID_WORDS | {"code"}, "number": {"icd", "code"}}.get(column.type, set())
+    # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
+    if words and words[-1] in endings and not {"of", "in", "per", "by"} & set(words):
+        return "by its name"
     if column.type != "integer":
         return ""
-    words = name_words(column.name)
-    # "zip" in `zip_population` only says what the quantity refers to, and `lines_of_code` is a quantity too.
-    if words and words[-1] in _CODE_WORDS | _ID_WORDS | {"code"} and not {"of", "in", "per", "by"} & set(words):
-        return "by its name"
     has_zeros = _any_match(as_text(cells), "^0[0-9]+$", CODE_DIGITS_MIN)
     return "it has leading zeros" if has_zeros else why_long_code(column, cells)
 

@@ -31,6 +31,7 @@ EXACT_INTEGER_MAX: Final = float(1 << 53)
 _TRUTHS: Final = dict.fromkeys(FALSE_TEXTS, False) | dict.fromkeys(TRUE_TEXTS, True)
 _YES_NO_CATEGORIES_MAX: Final = 3
 """Among more categories, Y and N are probably just letters."""
+_WORD_LETTERS_MIN: Final = 4
 _NUMBER_CHARACTERS_MAX: Final = 100
 _POINT_ZERO: Final = re.compile(r"(-?[0-9]+)\.0+")
 _NUMBER: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+|[1-9](\.[0-9]+)?[eE][+-][0-9]{1,3})")
@@ -70,12 +71,18 @@ class Matcher:
             self._exact = frozenset(categories)
             self._truths = _yes_no_aliases(categories) if len(categories) == 2 else {}
         self._seen: dict[Decimal | None, str] = {}
+        self._forms: dict[str, set[str]] = {}
+        """How the column spells each category, by step 2."""
         self._zeros_matter = self._has_two = False
         self.depends_on_other_cells = False
         """Whether a cell has failed to match only because of another value in the column."""
 
     def observe(self, texts: Iterable[str]) -> None:
         """Take note of values that the column has. They can rule out a match of other values."""
+        texts = list(texts)
+        for text in texts:
+            if name := self._folded.get(fold(text)):
+                self._forms.setdefault(name, set()).add(text)
         for text in map(without_point_zero, texts) if self._numbers or self._truths else ():
             self._has_two |= text == "2" and text not in self._missing
             if (number := _number(text)) in self._numbers and self._numbers[number] not in self._missing:
@@ -89,10 +96,13 @@ class Matcher:
         return [self._same(text) or self._equivalent(without_point_zero(text)) for text in texts]
 
     def is_respelled(self, text: str, name: str) -> bool:
-        """Whether a text has this spelling only as another way to write a number, or yes or no. That merits a note."""
+        """Whether a text has this spelling only as another way to write a number, or yes or no, or beside another
+        text that differs in case, as `Aa` and `AA` do. That merits a note.
+        """
         is_category = name not in self._missing and self._same(name) is not None
         is_boolean = {fold(name), fold(without_point_zero(text))} in ({"true", "1"}, {"false", "0"})
-        return self._legacy is None and is_category and not is_boolean and self._same(text) is None
+        is_guessed = self._same(text) is None or (len(forms := self._forms.get(name, ())) > 1 and text in forms)
+        return self._legacy is None and is_category and not is_boolean and is_guessed
 
     def patterns(self) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
         """The rule for a single raw cell, for use outside Python, as (RE2 pattern, category or code).
@@ -193,14 +203,23 @@ def merged_spellings(counts: Counter[str], markers: Collection[str] = ()) -> Cou
     """Add up the rows of each category under its most frequent spelling, for a column that has no declared ones yet.
 
     1.0 is written as 1, unless the column has codes such as 250.0: words other than `markers`, or both 4.1 and 4.10.
+    Case counts if the column has symbols that differ only in it, such as the genotypes `AA` and `Aa`.
     """
     values = list({without_point_zero(text) for text in counts if text not in markers})
     shorten = without_point_zero if _by_number(values, ()) else str
+    repeats = Counter(map(fold, set(map(shorten, counts))))
+    key = fold if all(_is_word(text) for text in counts if repeats[fold(text)] > 1 and text not in markers) else str
     names: dict[str, str] = {}
     merged: Counter[str] = Counter()
     for text, rows in counts.most_common():
-        merged[names.setdefault(fold(shorten(text)), shorten(text))] += rows
+        merged[names.setdefault(key(shorten(text)), shorten(text))] += rows
     return merged
+
+
+def _is_word(text: str) -> bool:
+    """Whether a text is written as words are, so that its case means nothing."""
+    has_usual_case = text in (text.lower(), text.upper(), text.title(), text.capitalize())
+    return has_usual_case and (fold(text) in _TRUTHS or sum(map(str.isalpha, text)) >= _WORD_LETTERS_MIN)
 
 
 def differing_in_zeros(texts: Iterable[str], categories: Iterable[str]) -> bool:

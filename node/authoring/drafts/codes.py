@@ -11,14 +11,12 @@ from node.authoring.drafts.columns import Input
 from node.base.table_formats import STATISTICAL_KINDS
 from node.base.text import unsafe_character
 from node.common.units import counted
-from node.tables import ReadAs, SuspectedCode, as_text, find_missing_codes, plain, typed
+from node.tables import ReadAs, SuspectedCode, find_missing_codes, plain, typed
+from node.tables.compact_dates import placeholder_dates
 from node.tables.declared_codes import without_codes
 from node.tables.drafting import CATEGORIES_MAX
 from node.tables.excel_dates import why_serial_dates
 from node.tables.missing_codes import find_codes_among_words
-
-_PLACEHOLDER_DATE = "^(9999-?12|9999-|8888-|0001-01-01|1753-?01-?01|1800-?01-?01|1899-?12-?3[01]|1900-?01-?01)"
-_PLACEHOLDERS_MAX = 5
 
 Codes = tuple[SuspectedCode, ...]
 
@@ -78,7 +76,7 @@ def with_date_warnings(inputs: Sequence[Input], table: Any, file_kind: str) -> t
         if column.kind in ("numeric", "date") and column.name in table.column_names:
             cells = plain(table[column.name].combine_chunks())
             is_date = column.kind == "date"
-            remarks = _placeholder_dates(column.name, cells) if is_date else _serials(column.name, cells, file_kind)
+            remarks = placeholder_dates(column.name, cells) if is_date else _serials(column.name, cells, file_kind)
         notes += [f"column {column.name} {remark}" for remark in remarks]
         checked.append(replace(column, remarks=(*remarks, *column.remarks)))
     return checked, notes
@@ -94,16 +92,6 @@ def _serials(name: str, cells: Any, file_kind: str) -> list[str]:
             f"again. If they came from Excel ({evidence}), {advice}"
         ]
     return [f"looks like Excel serial dates ({evidence}). If so, {advice}"]
-
-
-def _placeholder_dates(name: str, cells: Any) -> list[str]:
-    texts = as_text(cells)
-    counts = pc.value_counts(texts.filter(pc.match_substring_regex(texts, _PLACEHOLDER_DATE))).to_pylist()
-    return [
-        f"has {entry['values']} in {counted(entry['counts'], 'row')}, which probably means missing. If so, draft and "
-        f"approve with --missing {shlex.quote(name + '=' + entry['values'])}"
-        for entry in counts[:_PLACEHOLDERS_MAX]
-    ]
 
 
 def _numbers(cells: Any) -> Any:

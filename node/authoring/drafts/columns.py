@@ -1,12 +1,12 @@
 """Decides how a drafted job uses each column: its kind, or why it is excluded."""
 
 import math
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 import numpy as np
-import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.authoring.files.schemafile import RARE_ROWS, quoted
@@ -30,6 +30,7 @@ from node.tables.identifiers import (
     why_identifier,
     why_long_code,
 )
+from node.tables.matcher import cell_texts, merged_spellings
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical, except for trees."""
@@ -158,9 +159,10 @@ def _feature(column: DraftColumn, cells: Any, distinct: int, keeps_flags: bool, 
 
 
 def _code(column: DraftColumn, cells: Any, evidence: str, texts_max: int) -> Input:
-    # pandas writes 12 as 12.0 in columns with missing values.
-    texts = as_text(typed("integer", cells)[0] if pa.types.is_floating(cells.type) else cells)
-    counts = _value_counts(pc.replace_substring_regex(texts, r"\.0+$", ""))
+    distinct = pc.value_counts(cells.drop_null())
+    texts = map(str, cell_texts(distinct.field("values")))
+    spelled = Counter(dict(zip(texts, distinct.field("counts").to_pylist(), strict=True)))
+    counts = dict(sorted(merged_spellings(spelled).items()))
     reason = f"a code, not a quantity ({evidence})"
     if len(counts) > min(texts_max, column.values / ROWS_PER_CATEGORY_MIN):
         advice = "group them, such as by their first digits"
@@ -273,6 +275,11 @@ def markers_to_missing(column: Input, texts: Collection[str]) -> Input:
     # In a column of words, ND may be North Dakota; in a column of numeric codes, it marks a missing value.
     are_codes = all(category.isdigit() for category in column.categories)
     markers = tuple(sorted(text for text in texts if is_na(text) and (are_codes or not text.isalpha())))
+    if "+" in column.categories and "-" in markers:
+        # A negative test result.
+        markers = tuple(marker for marker in markers if marker != "-")
+        if "-" not in (*column.categories, *column.rare):
+            column = replace(column, categories=(*column.categories, "-"))
     categories, rare = (
         tuple(value for value in values if value not in markers) for values in (column.categories, column.rare)
     )

@@ -35,7 +35,7 @@ from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.ml.ports import LearnerError
 from node.tables import as_text, cause_of, plain, typed
 from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
-from node.tables.compact_dates import times_of
+from node.tables.compact_dates import placeholder_dates, times_of
 from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
 from node.tables.numbers import parse_coded_numbers
 
@@ -114,6 +114,8 @@ def parse_rows(
         if isinstance(declared, Numeric | Date):
             numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
             empty = bool(np.isnan(numeric[declared.name]).all())
+            if isinstance(declared, Date):
+                notes += [f"column {declared.name} {remark}" for remark in placeholder_dates(column.name, column.cells)]
         else:
             if isinstance(declared, Categorical):
                 matched = _match_categories(declared, column)

@@ -240,6 +240,10 @@ def test_a_late_row_rules_out_a_match_in_an_earlier_batch(tmp_path):
         (["4.0", "4.1", "4.10"], {"4.0", "4.1", "4.10"}),
         (["1", "1.0", "2.0", "2.5", "NA"], {"1", "2", "2.5", "NA"}),
         (["Male", "MALE", "female"], {"Male", "female"}),
+        (["Yes", "yes", "no", "NO"], {"Yes", "no"}),
+        (["AA", "Aa", "aa"], {"AA", "Aa", "aa"}),
+        (["AABB", "AaBb", "aabb"], {"AABB", "AaBb", "aabb"}),
+        (["mU", "MU", "102", "10²"], {"mU", "MU", "102", "10²"}),
     ],
 )
 def test_drafts_merge_only_spellings_of_one_category(texts, levels):
@@ -265,3 +269,12 @@ def test_a_study_reports_lost_zeros(tmp_path):
     assert read("01067", "10115").notes == ("x: '1067' in your table is read as '01067'",)
     with pytest.raises(AnalyticsError, match="only in leading zeros"):
         read("01067", "10115", "abroad")
+
+
+def test_a_study_keeps_genotypes_apart_or_says_that_it_merges_them(tmp_path):
+    source = file_source(write_column(tmp_path, "csv", pa.array(["AA", "Aa", "aa"] * 10)))
+    merging = parse_plan({"columns": {"x": {"kind": "categorical", "levels": ["Aa", "b"]}}, "cohorts": {"all": {}}})
+
+    for plan in (draft_plan(source).plan, local_plan(source).plan):
+        assert np.bincount(read_rows(source, plan).frame.codes["x"]).tolist() == [10] * 3
+    assert read_rows(source, merging).notes[0].startswith("x: 'AA', 'aa' in your table is read as 'Aa'")

@@ -2,6 +2,7 @@
 
 import numpy as np
 import onnxruntime
+import pyarrow as pa
 import pytest
 
 from node.learning.backends import export_model
@@ -12,6 +13,7 @@ from node.learning.evaluation.predict import predict
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
+from node.local.study import _spelled_alike
 from node.ml.ports import LearnerError
 from tests.tools.coded_rows import LOGISTIC, TREES
 
@@ -118,3 +120,27 @@ def test_a_private_job_rejects_a_row_that_would_change_how_others_are_read(tmp_p
     assert read_rows(recipe, write(tmp_path, cells), labelled=True).count == 30 * len(cells)
     with pytest.raises(LearnerError, match="Column x has ambiguous codes"):
         read_rows(recipe, write(tmp_path, [*cells, other]), labelled=True)
+
+
+@pytest.mark.parametrize("days", [["2024-01-31", "2024-05-02", "9999-12-31"], ["20240131", "20240502", "99991231"]])
+def test_predictions_name_a_placeholder_date(tmp_path, days):
+    recipe = canonical_json(
+        {**LOGISTIC, "columns": [{"kind": "date", "name": "x", "parts": ["month"]}], "held_out": False}
+    )
+    model = train_baseline(recipe, [write(tmp_path, days[:2])], 1)
+
+    (note,) = predictions(tmp_path, model, days)[1]
+
+    assert f"--missing x={days[2]}" in note
+
+
+def test_the_study_of_a_practice_network_spells_cells_as_its_job_does():
+    columns = [
+        {"kind": "categorical", "name": "zip", "categories": ZIPS},
+        {"kind": "boolean", "name": "late", "checkbox": True},
+    ]
+    recipe = JobSpec.parse(canonical_json({**LOGISTIC, "columns": columns})).recipe
+
+    table = _spelled_alike(pa.table({"zip": [1067.0, None], "late": ["Checked", "Unchecked"]}), recipe)
+
+    assert table.to_pydict() == {"zip": ["01067", None], "late": ["x", None]}
