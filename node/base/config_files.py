@@ -32,7 +32,7 @@ def read_config(path: Path, bytes_max: int = CONFIG_BYTES_MAX) -> bytes:
 
 def read_config_text(path: Path, bytes_max: int = CONFIG_BYTES_MAX) -> str:
     """Like `read_config`, for UTF-8 text with any line endings. Also raises `UnicodeDecodeError`."""
-    return re.sub("\r\n?", "\n", read_config(path, bytes_max).decode("utf-8-sig"))
+    return re.sub("\r\n?", "\n", read_config(path, bytes_max).decode().removeprefix("\N{BYTE ORDER MARK}"))
 
 
 def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str, Any]:

@@ -259,4 +259,4 @@ def test_a_model_is_evaluated_on_its_held_out_persons_or_on_a_file_without_ids(t
     own, other = report_on(model, path, JobSplit(KEY.hex(), PERSONS, None)), report_on(model, anonymous)
 
     assert own.rows in range(7, 7 * PERSONS, 7)
-    assert (other.rows, "could not group the rows by patient_id" in other.notes[-1]) == (2, True)
+    assert (other.rows, "could not group the rows by patient_id" in other.notes[-2]) == (2, True)
