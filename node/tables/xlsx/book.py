@@ -34,6 +34,25 @@ class Sheet:
     is_visible: bool
 
 
+@dataclass(slots=True)
+class _RichText:
+    """Joins the texts and runs directly in a `container` element. Deeper ones belong to phonetic guides."""
+
+    container: str
+    text: str = ""
+    _run: str = ""
+
+    def add(self, parent: str, name: str, text: str) -> None:
+        """Take a text (t) or a run (r), which comes after its own text."""
+        if name == "r":
+            text, self._run = self._run, ""
+        if parent == self.container:
+            self.text += text
+            require_cell_size(self.text)
+        elif parent == "r":
+            self._run = text
+
+
 @dataclass(frozen=True, slots=True)
 class Book:
     """What the sheets have in common."""
@@ -47,19 +66,19 @@ class Book:
     def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
         """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
         cells: dict[int, str] = {}
-        number, column, value, inline = 0, 0, "", ""
+        number, column, value, inline = 0, 0, "", _RichText("is")
         for parent, name, attributes, text in archive.elements(sheet.part):
             if name == "v":
                 value = text
             elif name == "c":
                 column = _column_number(attributes.get("r"), column)
                 if attributes.get("t") == "inlineStr":
-                    value = inline
+                    value = inline.text
                 if value and (cell := self._text(value, attributes)):
                     cells[column - 1] = cell
-                value = inline = ""
-            elif name == "t" and parent in ("is", "r"):
-                require_cell_size(inline := inline + text)
+                value = inline.text = ""
+            elif name in ("t", "r"):
+                inline.add(parent, name, text)
             elif name == "row":
                 number = _row_number(attributes.get("r"), number)
                 yield number, cells
@@ -132,14 +151,13 @@ def _targets(archive: Archive, main: str) -> dict[str, str]:
 
 def _strings(archive: Archive, part: str) -> Iterator[str]:
     archive.admit(part, SHARED_TEXT)
-    string = ""
+    string = _RichText("si")
     for parent, name, _, text in archive.elements(part):
-        # Text in other parents is a phonetic guide.
-        if name == "t" and parent in ("si", "r"):
-            require_cell_size(string := string + text)
+        if name in ("t", "r"):
+            string.add(parent, name, text)
         elif name == "si":
-            yield unescape_text(string)
-            string = ""
+            yield unescape_text(string.text)
+            string.text = ""
 
 
 def _time_styles(archive: Archive) -> dict[int, bool]:
