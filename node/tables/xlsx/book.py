@@ -7,6 +7,8 @@ import datetime
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, Final
 
 from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
@@ -65,6 +67,16 @@ class Book:
 
     def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
         """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
+        # Some programs store each cell of a row in a row element of its own.
+        for number, pieces in groupby(self._row_elements(archive, sheet), itemgetter(0)):
+            cells: dict[int, str] = {}
+            for _, piece in pieces:
+                if cells and not cells.keys().isdisjoint(piece):
+                    raise ValueError("a cell is stored twice")
+                cells |= piece
+            yield number, cells
+
+    def _row_elements(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
         cells: dict[int, str] = {}
         number, column, value, inline = 0, 0, "", _RichText("is")
         for parent, name, attributes, text in archive.elements(sheet.part):
@@ -175,7 +187,7 @@ def _row_number(reference: str | None, previous: int) -> int:
     # Some programs write 1.0.
     number = previous + 1 if reference is None else int(min(float(reference), SHEET_ROWS_MAX + 1))
     require_in_sheet(row=number)
-    if number <= previous:
+    if number < max(1, previous):
         raise ValueError("the rows are not in order")
     return number
 

@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from node.tables import file_source, open_rows
+from node.tables import TableError, file_source, open_rows
 from tests.tools.oversized import text_row, workbook
 
 
@@ -18,3 +18,20 @@ def test_a_phonetic_guide_is_not_part_of_the_text(tmp_path, guide):
     workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), row, row], strings=[f"<si>{text}</si>"])
 
     assert read(tmp_path / "rows.xlsx") == {"x": ["大阪"] * 2, "y": ["大阪"] * 2}
+
+
+def one_cell_rows(*references):
+    return [f'<row r="{cell[1:]}"><c r="{cell}"><v>{at}</v></c></row>' for at, cell in enumerate(references)]
+
+
+def test_a_row_that_is_stored_in_pieces_is_joined(tmp_path):
+    workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), *one_cell_rows("A2", "B2", "B3", "A3")])
+
+    assert read(tmp_path / "rows.xlsx") == {"x": ["0", "3"], "y": ["1", "2"]}
+
+
+def test_pieces_of_a_row_may_not_overlap(tmp_path):
+    workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), *one_cell_rows("A2", "B2", "A2")])
+
+    with pytest.raises(TableError, match="is not a readable Excel workbook"):
+        read(tmp_path / "rows.xlsx")
