@@ -14,7 +14,17 @@ from typing import Any, Final
 from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
 from openpyxl.utils.cell import column_index_from_string
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601
-from openpyxl.xml.constants import ARC_CONTENT_TYPES, ARC_STYLE, ARC_WORKBOOK, SHARED_STRINGS, XLSM, XLSX, XLTM, XLTX
+from openpyxl.xml.constants import (
+    ARC_CONTENT_TYPES,
+    ARC_STYLE,
+    ARC_WORKBOOK,
+    SHARED_STRINGS,
+    STYLES_TYPE,
+    XLSM,
+    XLSX,
+    XLTM,
+    XLTX,
+)
 
 from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
 from node.tables.excel import unescape_text
@@ -138,8 +148,11 @@ def read_book(archive: Archive) -> Book:
                 sheets.append(Sheet(attributes["name"], targets[link], attributes.get("state", "visible") == "visible"))
             if len(sheets) > SHEETS_MAX:
                 raise OversizedError(SHEETS_MAX, "sheets", "copy the table to a workbook of its own")
-    strings = list(_strings(archive, parts[SHARED_STRINGS])) if SHARED_STRINGS in parts else []
-    return Book(sheets, strings, epoch, _time_styles(archive) if ARC_STYLE in archive.parts else {})
+    # A workbook may declare parts that it doesn't have.
+    present = {kind: part for kind, part in parts.items() if part in archive.parts}
+    strings = list(_strings(archive, present[SHARED_STRINGS])) if SHARED_STRINGS in present else []
+    styles = present.get(STYLES_TYPE, ARC_STYLE)
+    return Book(sheets, strings, epoch, _time_styles(archive, styles) if styles in archive.parts else {})
 
 
 def require_in_sheet(*, row: int = 1, column: int = 1) -> None:
@@ -172,9 +185,9 @@ def _strings(archive: Archive, part: str) -> Iterator[str]:
             string.text = ""
 
 
-def _time_styles(archive: Archive) -> dict[int, bool]:
+def _time_styles(archive: Archive, part: str) -> dict[int, bool]:
     formats, styles = dict(BUILTIN_FORMATS), []
-    for parent, name, attributes, _ in archive.elements(ARC_STYLE):
+    for parent, name, attributes, _ in archive.elements(part):
         if (parent, name) == ("numFmts", "numFmt"):
             formats[int(attributes["numFmtId"])] = attributes["formatCode"][:_FORMAT_CHARACTERS_MAX]
         elif (parent, name) == ("cellXfs", "xf"):

@@ -1,7 +1,11 @@
 """Workbooks as programs other than openpyxl write them."""
 
+import datetime
+import zipfile
+
 import pyarrow as pa
 import pytest
+from openpyxl import Workbook
 
 from node.tables import TableError, file_source, open_rows
 from tests.tools.oversized import text_row, workbook
@@ -35,3 +39,29 @@ def test_pieces_of_a_row_may_not_overlap(tmp_path):
 
     with pytest.raises(TableError, match="is not a readable Excel workbook"):
         read(tmp_path / "rows.xlsx")
+
+
+def rewrite(path, change):
+    """`change` turns a part's name and content into new ones."""
+    with zipfile.ZipFile(path) as archive:
+        parts = [change(name, archive.read(name).decode()) for name in archive.namelist()]
+    with zipfile.ZipFile(path, "w") as archive:
+        for name, content in parts:
+            archive.writestr(name, content)
+
+
+def test_declared_shared_strings_may_be_absent(tmp_path):
+    workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), *one_cell_rows("A2", "B2")])
+    rewrite(tmp_path / "rows.xlsx", lambda name, content: (name.replace("sharedStrings", "other"), content))
+
+    assert read(tmp_path / "rows.xlsx") == {"x": ["0"], "y": ["1"]}
+
+
+def test_date_styles_are_found_in_a_part_of_any_name(tmp_path):
+    book = Workbook()
+    for row in (["x", "day"], [1, datetime.date(2021, 5, 17)]):
+        book.active.append(row)
+    book.save(tmp_path / "rows.xlsx")
+    rewrite(tmp_path / "rows.xlsx", lambda *part: [text.replace("styles.xml", "looks.xml") for text in part])
+
+    assert read(tmp_path / "rows.xlsx") == {"x": ["1"], "day": ["2021-05-17"]}
