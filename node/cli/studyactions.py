@@ -115,7 +115,9 @@ def approve(
     missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "A missing code that only your data has.")] = None,
     real: Real = None,
     omit: Annotated[list[str] | None, _repeated("COLUMN", "Treat all of this column as missing.")] = None,
-    include: Annotated[list[str] | None, _repeated("COLUMN", "Cancel an earlier approval's --omit.")] = None,
+    include: Annotated[
+        list[str] | None, _repeated("COLUMN", "Use a column that you omitted earlier, or its renamed successor.")
+    ] = None,
     drop_incomplete: Annotated[
         list[str] | None, _repeated("COLUMN", "Drop the rows that lack this column from the whole study.")
     ] = None,
@@ -143,7 +145,7 @@ def approve(
     the data set differs in fewer than k rows from a version that another study uses.
 
     For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
-    that approval's data and options. If you name the data, only --omit carries over.
+    that approval's data and options. If you name data with another name than before, only --omit carries over.
 
     Example: lepton study approve 5be1 --data rows.csv
     """

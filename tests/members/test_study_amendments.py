@@ -59,6 +59,23 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         assert "WARNING: these options no longer apply: --omit SCORE_" in included["notes"]
 
 
+async def test_an_omitted_column_cannot_return_under_a_new_name_in_a_new_table():
+    async with study_cluster(1, analyst=False) as net:
+        await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.propose(with_score_as(), amends=net.id)
+        await net.approve("m1", "")
+        root = net.cluster["m1"].folder.root
+        (root / "renamed.csv").write_text((root / "rows.csv").read_text().replace("score", "points"))
+
+        await net.propose(with_score_as("points"), amends=net.id)
+
+        with pytest.raises(OperatorRefusal, match=r"you omitted score.*--omit points"):
+            await review(net, "renamed.csv")
+        for choice, omitted in (("omit", ["points"]), ("include", [])):
+            assert (await review(net, "renamed.csv", choices={choice: ["points"]}))["choices"]["omit"] == omitted
+
+
 async def test_an_approval_that_the_owner_took_back_only_adds_omissions():
     async with study_cluster(2, analyst=False) as net:
         first = await net.propose()

@@ -101,6 +101,27 @@ def unrecorded_versions(versions: Sequence[StudyView], recorded: Collection[Dige
             yield version
 
 
+def why_omissions_unclear(earlier: Sequence[tuple[Plan, Choices]], plan: Plan, decided: Collection[str]) -> str:
+    """What the owner must decide if a column that it omitted may have returned under a new name, in a new table.
+
+    `earlier` is newest first, and `decided` has the columns that this approval omits or includes.
+    """
+    known: set[str] = set()
+    gone = []
+    for old, choices in earlier:
+        gone += [name for name in choices.omit if name not in known and not spellings([name], plan.columns)]
+        known.update(old.columns)
+    if not gone:
+        return ""
+    new = [name for name in plan.columns if name not in known and name not in decided and not spellings([name], known)]
+    if not new:
+        return ""
+    return (
+        f"you omitted {', '.join(gone)}, which this version lacks, and it has new columns. For each of them, pass "
+        f"--omit if it has the same values, or else --include: {' '.join(option('--omit', name) for name in new)}"
+    )
+
+
 def lost_drops(choices: Choices, plan: Plan) -> list[str]:
     """The options that drop rows by a column that the plan no longer has. Those rows would return."""
     return [

@@ -25,6 +25,7 @@ from node.app.daemon.studies.amendments import (
     standing_versions,
     study_changes,
     unrecorded_versions,
+    why_omissions_unclear,
 )
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
@@ -172,6 +173,8 @@ class StudyApprovals:
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = lost_drops(earlier[0][1], plan) if earlier else []
         if options.data or options.data_set:
+            if why := why_omissions_unclear([*records.values()], plan, (*added.omit, *include)):
+                raise OperatorRefusal(why)
             # The other options describe the earlier table, and may not fit another.
             chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
             table = None if last is None else await asyncio.to_thread(self._table_name, versions[0])
