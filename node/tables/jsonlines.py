@@ -14,7 +14,7 @@ from node.base.file_limits import (
     require_shape,
 )
 from node.tables.errors import TableError, reporting_limits
-from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable, text_batch
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, BrokenRow, BrokenRows, RawTable, StoredFloat, text_batch
 from node.tables.sources import TableSource
 
 SAMPLE_LINES = 1_000
@@ -118,4 +118,6 @@ def _text_row(names: dict[str, None], line: bytes, number: int, broken: BrokenRo
 
 
 def _text(value: Any) -> str | None:
+    if isinstance(value, float) and not value.is_integer():
+        return StoredFloat(json.dumps(value))
     return (value or None) if value is None or isinstance(value, str) else json.dumps(value)

@@ -72,7 +72,7 @@ class Matcher:
             self._truths = _yes_no_aliases(categories) if len(categories) == 2 else {}
         self._seen: dict[Decimal | None, str] = {}
         self._forms: dict[str, set[str]] = {}
-        """How the column spells each category, by step 2."""
+        """How the column spells each category, by steps 1 to 3."""
         self._zeros_matter = self._has_two = False
         self.depends_on_other_cells = False
         """Whether a cell has failed to match only because of another value in the column."""
@@ -81,7 +81,7 @@ class Matcher:
         """Take note of values that the column has. They can rule out a match of other values."""
         texts = list(texts)
         for text in texts:
-            if name := self._folded.get(fold(text)):
+            if name := self._same(text):
                 self._forms.setdefault(name, set()).add(text)
         for text in map(without_point_zero, texts) if self._numbers or self._truths else ():
             self._has_two |= text == "2" and text not in self._missing
@@ -97,7 +97,7 @@ class Matcher:
 
     def is_respelled(self, text: str, name: str) -> bool:
         """Whether a text has this spelling only as another way to write a number, or yes or no, or beside another
-        text that differs in case, as `Aa` and `AA` do. That merits a note.
+        spelling of the same kind, as `Aa` and `AA` do. That merits a note.
         """
         is_category = name not in self._missing and self._same(name) is not None
         is_boolean = {fold(name), fold(without_point_zero(text))} in ({"true", "1"}, {"false", "0"})
@@ -202,11 +202,12 @@ def stored_forms(code: float, stored: Any, legacy: Legacy = None) -> set[float]:
 def merged_spellings(counts: Counter[str], markers: Collection[str] = ()) -> Counter[str]:
     """Add up the rows of each category under its most frequent spelling, for a column that has no declared ones yet.
 
-    1.0 is written as 1, unless the column has codes such as 250.0: words other than `markers`, or both 4.1 and 4.10.
+    1.0 is written as 1, unless the column has codes: words other than `markers`, both 4.1 and 4.10, or 4.0 and 4.00.
     Case counts if the column has symbols that differ only in it, such as the genotypes `AA` and `Aa`.
     """
     values = list({without_point_zero(text) for text in counts if text not in markers})
-    shorten = without_point_zero if _by_number(values, ()) else str
+    padded_forms = Counter(short for text in counts if (short := without_point_zero(text)) != text)
+    shorten = without_point_zero if _by_number(values, ()) and max(padded_forms.values(), default=0) < 2 else str
     repeats = Counter(map(fold, set(map(shorten, counts))))
     key = fold if all(_is_word(text) for text in counts if repeats[fold(text)] > 1 and text not in markers) else str
     names: dict[str, str] = {}

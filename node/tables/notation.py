@@ -81,6 +81,8 @@ _COMMA_NUMBER = f"^[+-]?([0-9]{{1,3}}([. '\u2019\u00a0\u2009\u202f][0-9]{{3}})+|
 _POINT_NUMBER = (
     f"^[+-]?([0-9]{{1,3}}(,[0-9]{{2,3}})*([, '\u2019\u00a0\u2009\u202f][0-9]{{3}})+|[0-9]*)([.][0-9]*)?{_EXPONENT}$"
 )
+_LIST = "^[0-9]{1,2}(,[0-9]{1,2}){2,}$"
+"""The answers to a multiple-choice question. In such a column, 1,2 is not a number."""
 _SAMPLE_CELLS = 100
 """Number of cells that is enough to classify a column as text."""
 _UNPARSED_MAX = 20
@@ -123,11 +125,13 @@ class FormatDetector:
 
     def __init__(self, names: Sequence[str]) -> None:
         self._columns = {name: _Column() for name in names}
+        self._with_floats: set[str] = set()
 
     def update(self, batch: Batch) -> None:
         """Update the statistics with the next rows."""
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             self._columns[name].update(cells, batch.rows)
+        self._with_floats |= batch.with_floats
 
     def notations(
         self, read_as: ReadAs, texts: Mapping[str, Collection[str]], gaps: Collection[str] = ()
@@ -144,6 +148,8 @@ class FormatDetector:
         day_first = read_as.day_first
         if day_first is None:
             day_first = _only([(True, seen_shapes & {"day, month"}), (False, seen_shapes & {"month, day"})])
+        for name in () if read_as.is_legacy else self._with_floats:
+            self._columns[name].has_floats = True
         notations = {name: column.notation(decimal, day_first) for name, column in self._columns.items()}
         # A missing-value marker seen in a numeric column also applies to text columns, unless it is alphabetic: there,
         # ND may be North Dakota and NA may be Namibia.
@@ -175,6 +181,9 @@ class _Column:
     def __init__(self) -> None:
         self.shapes: Counter[str] = Counter()
         self.is_text = False
+        self.has_floats = False
+        """Whether the file stores some cells as numbers, whose points are decimal points."""
+        self._has_lists = False
         self._arrow_type: str | None = None
         """Set if the file itself gives the column a type other than text."""
         self._needs_normalizing = False
@@ -189,8 +198,8 @@ class _Column:
 
     @property
     def is_mostly_text(self) -> bool:
-        """Whether at least half of the cells are neither numbers nor dates."""
-        return self.is_text or self.shapes["text"] * 2 >= self.shapes.total() > 0
+        """Whether at least half of the cells are neither numbers nor dates, or some are lists such as 1,2,3."""
+        return self.is_text or self._has_lists or self.shapes["text"] * 2 >= self.shapes.total() > 0
 
     def update(self, cells: Any, rows: Any) -> None:
         if not pa.types.is_string(cells.type):
@@ -244,6 +253,7 @@ class _Column:
             rows[: _UNPARSED_MAX - len(self._unparsed)].tolist(), remaining[:_UNPARSED_MAX].to_pylist(), strict=False
         ):
             self._unparsed.append((row, text))
+        self._has_lists |= bool(pc.any(pc.match_substring_regex(remaining, _LIST)).as_py())
         self.shapes["text"] += len(remaining)
         self.is_text = self.shapes["text"] * 2 > self.shapes.total() >= _SAMPLE_CELLS
 
@@ -291,8 +301,11 @@ class _Column:
     def _number_notation(self, notation: Notation, decimal: str | None) -> Notation:
         shapes = {shape for shape in _NUMBERS if self.shapes[shape]}
         proven = {mark for mark, proof in ((".", _BY_POINT), (",", _BY_COMMA)) if shapes & {*proof}}
-        # A column that has both decimal points and decimal commas is ambiguous, too.
-        decimal = None if len(proven) == 2 else (*proven, decimal)[0]
+        if self.has_floats:
+            proven, decimal = {"."}, "."
+        # With both decimal points and decimal commas in a column, only the user's hint can be in `decimal`.
+        elif len(proven) == 1:
+            (decimal,) = proven
         ambiguous = [shape for shape in _AMBIGUOUS if shape in shapes]
         if decimal is None and ambiguous:
             row = min(self._first[shape] for shape in ambiguous)

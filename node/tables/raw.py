@@ -18,6 +18,12 @@ BATCH_BYTES = 16 << 20
 Numbers = np.ndarray[tuple[int], np.dtype[np.int64]]
 
 
+class StoredFloat(str):
+    """The text of a cell that the file stores as a number, so that the point in 1.234 is not ambiguous."""
+
+    __slots__ = ()
+
+
 @dataclass(frozen=True, slots=True)
 class BrokenRow:
     """A row that cannot be read."""
@@ -41,6 +47,8 @@ class Batch:
     """Unreadable rows found since the previous batch."""
     read_bytes: int
     """How much of the source has been read so far."""
+    with_floats: frozenset[str] = frozenset()
+    """The text columns that have a `StoredFloat`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,4 +120,9 @@ def text_batch(
 ) -> Batch:
     """Build a batch from text columns."""
     cells = pa.RecordBatch.from_arrays([pa.array(column, pa.string()) for column in columns], names=names)
-    return Batch(np.array(rows, dtype=np.int64), cells, broken.drain(), read_bytes)
+    return Batch(np.array(rows, dtype=np.int64), cells, broken.drain(), read_bytes, with_floats(names, columns))
+
+
+def with_floats(names: Sequence[str], columns: Sequence[Sequence[str | None]]) -> frozenset[str]:
+    """The names of the columns that have a `StoredFloat`."""
+    return frozenset(name for name, cells in zip(names, columns, strict=True) if StoredFloat in map(type, cells))

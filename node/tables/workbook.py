@@ -12,7 +12,7 @@ from node.base.file_limits import CELLS, TEXT, require_row_size
 from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, find_layout
 from node.tables.normalization import BLANKS
-from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, with_floats
 from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
@@ -161,10 +161,13 @@ def _batches(rows: Iterable[Row], names: tuple[str, ...], size: int) -> Iterator
 def _batch(names: tuple[str, ...], done: int, last: int, rows: Sequence[Row]) -> Batch:
     """The rows after `done` up to `last`. Those that are not in `rows` are empty."""
     columns = [pa.nulls(last - done, pa.string())] * len(names)
+    floats = frozenset[str]()
     if rows:
         texts: list[list[str | None]] = [[None] * (last - done) for _ in names]
         for number, cells in rows:
             for column, text in cells.items():
                 texts[column][number - done - 1] = text or None
         columns = [pa.array(column, pa.string()) for column in texts]
-    return Batch(np.arange(done + 1, last + 1, dtype=np.int64), pa.RecordBatch.from_arrays(columns, names=names), (), 0)
+        floats = with_floats(names, texts)
+    numbers = np.arange(done + 1, last + 1, dtype=np.int64)
+    return Batch(numbers, pa.RecordBatch.from_arrays(columns, names=names), (), 0, floats)

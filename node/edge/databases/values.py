@@ -72,7 +72,8 @@ def _as_text(value: Any) -> tuple[Kind, str]:
         case int():
             return "integer" if value in _INT64 else "decimal", str(value)
         case float():
-            return "float", repr(value)
+            # If the column turns out to be text, 1.234 could be read as having a thousands separator.
+            return "float", re.sub(r"^(-?[1-9][0-9]{0,2}\.[0-9]{3})$", r"\g<1>0", repr(value))
         case Decimal():
             return "decimal", f"{value:f}"
         case datetime.datetime():

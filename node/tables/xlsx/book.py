@@ -28,6 +28,7 @@ from openpyxl.xml.constants import (
 
 from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
 from node.tables.excel import unescape_text
+from node.tables.raw import StoredFloat
 from node.tables.xlsx.archive import Archive, require_cell_size
 
 _FORMAT_CHARACTERS_MAX: Final = 255
@@ -114,7 +115,7 @@ class Book:
                 number = float(value) if "." in value or "E" in value or "e" in value else int(value)
                 is_duration = self.is_duration.get(int(attributes.get("s") or 0))
                 if is_duration is None:
-                    return str(number)
+                    return StoredFloat(number) if number % 1 else str(number)
                 try:
                     return _time_text(from_excel(number, self.epoch, timedelta=is_duration))
                 except (OverflowError, ValueError):

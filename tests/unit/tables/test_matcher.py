@@ -241,6 +241,7 @@ def test_a_late_row_rules_out_a_match_in_an_earlier_batch(tmp_path):
         (["1", "1.0", "2.0", "2.5", "NA"], {"1", "2", "2.5", "NA"}),
         (["Male", "MALE", "female"], {"Male", "female"}),
         (["Yes", "yes", "no", "NO"], {"Yes", "no"}),
+        (["250.0", "250.00", "401.9"], {"250.0", "250.00", "401.9"}),
         (["AA", "Aa", "aa"], {"AA", "Aa", "aa"}),
         (["AABB", "AaBb", "aabb"], {"AABB", "AaBb", "aabb"}),
         (["mU", "MU", "102", "10²"], {"mU", "MU", "102", "10²"}),
