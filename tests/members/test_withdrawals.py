@@ -183,8 +183,12 @@ async def test_a_member_that_leaves_the_network_pauses_until_it_is_removed():
         # Not the operator's call: as if the pending withdrawal's file were gone, because the ledger has the call.
         await cluster[M2].submit("membership", "leave", encode(membership.Leave()))
 
-        while M2 in members_at_head(leaver.store.state).keys:
-            assert leaver.backend.status()["paused_because"] == "this member is leaving the network"
+        while True:
+            # Another thread commits blocks, so the status counts only if the member is still one after it was read.
+            why = leaver.backend.status()["paused_because"]
+            if M2 not in members_at_head(leaver.store.state).keys:
+                break
+            assert why == "this member is leaving the network"
             await asyncio.sleep(0.001)
 
 
