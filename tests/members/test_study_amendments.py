@@ -93,6 +93,31 @@ async def test_an_approval_that_the_owner_took_back_only_adds_omissions():
         assert f"changes since study {first.hex()[:8]}: quota: 7 queries (was: 99 queries)" in reviewed["notes"]
 
 
+@pytest.mark.parametrize("data", ["rows.csv", "other.csv"])
+async def test_a_refusal_that_arrives_after_the_last_approval_still_takes_the_approval_back(data):
+    async with study_cluster(2, analyst=False) as net:
+        first = await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.approve("m2")
+        write_rows(net.cluster["m1"], rows_of("m3"), "other.csv")
+        mistake = await net.propose(amends=first, quota=7)
+        await net.approve("m1", data, choices={"include": ["score"]})
+        await net.approve("m2")
+        async with client(net.cluster["m1"]) as owner:
+            await owner.studies.refuse(mistake.hex(), "That was a mistake.")
+
+        await net.propose(amends=mistake, quota=7)
+
+        reviewed = await review(net, "rows.csv")
+        assert reviewed["choices"]["omit"] == ["score"]
+        assert f"changes since study {first.hex()[:8]}: quota: 7 queries (was: 99 queries)" in reviewed["notes"]
+        if data == "rows.csv":
+            assert (await review(net))["choices"]["omit"] == ["score"]
+        else:
+            with pytest.raises(OperatorRefusal, match="which had other data"):
+                await review(net)
+
+
 async def test_options_carry_over_from_another_branch_under_another_spelling_or_approval_stops():
     choices = {"missing": {"score": ["7"]}, "real": {"score": ["999"]}, "drop_incomplete": ["score"]}
     async with study_cluster(1, analyst=False) as net:
@@ -169,7 +194,7 @@ async def test_approval_warns_that_a_lost_record_had_options():
         await net.propose(amends=first)
 
         assert any(
-            "is lost, so its options, such as --omit" in note for note in (await review(net, "rows.csv"))["notes"]
+            "is lost, so the options that you added there" in note for note in (await review(net, "rows.csv"))["notes"]
         )
         with pytest.raises(OperatorRefusal, match="cannot reuse your earlier approval"):
             await review(net)

@@ -42,6 +42,19 @@ async def test_a_new_study_cannot_use_the_same_table_without_an_owner_until_it_c
         assert (await net.run())["result"]["rows"] == 60
 
 
+async def test_without_its_record_an_owner_says_that_it_cannot_tell_tables_apart():
+    async with study_cluster(2, analyst=False) as net:
+        first, m1 = await net.start(), net.cluster["m1"]
+        await net.run()
+        for path in m1.folder.approvals.glob(f"{first.hex()}*"):
+            path.unlink()
+        await net.propose(owners=("m1",))
+        write_rows(m1, rows_of("m3"), "unrelated.csv")
+
+        with pytest.raises(OperatorRefusal, match=f"m1 has lost its record of study {first.hex()[:8]}.*{EXPOSED}"):
+            await net.approve("m1", "unrelated.csv")
+
+
 async def test_a_table_from_outside_the_folder_is_recognized_after_a_new_export(tmp_path):
     async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"], say=print) as owner:
         use_held_keys(owner, net.cluster["m1"])

@@ -42,6 +42,14 @@ def standing_versions(state: StateReader, org: OrgId, study: StudyView) -> list[
     ]
 
 
+def accepted_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
+    """The `approved_versions` that the member never ended.
+
+    Even one that took effect may have been refused before: the ledger doesn't show how long a refusal was pending.
+    """
+    return [version for version in approved_versions(state, org, study) if version.ended_by != org]
+
+
 def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
     """A version that was proposed after this one, and that the member has approved.
 
@@ -52,10 +60,10 @@ def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyVie
 
 
 def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
-    """What to compare an amendment with: for an owner, the last version that it approved, or else the first."""
+    """What to compare an amendment with: for an owner, the last of its `accepted_versions`, or else the first."""
     if study.terms.amends is None:
         return None
-    if approved := standing_versions(state, org, study):
+    if approved := accepted_versions(state, org, study):
         return approved[0]
     return studies.study(
         view(state, studies.CONTRACT), study.origin if org in study.terms.owners else study.terms.amends

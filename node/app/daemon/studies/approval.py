@@ -14,6 +14,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.studies.amendments import (
+    accepted_versions,
     approved_versions,
     as_options,
     baseline,
@@ -167,8 +168,12 @@ class StudyApprovals:
         last = await asyncio.to_thread(self._reusable, versions[0], options) if versions else None
         records = await asyncio.to_thread(self._choices_of, approved)
         earlier = [records[version.id] for version in versions if version.id in records]
-        # Of an approval that was taken back, only what it omitted still applies.
-        carried = merged(carried_choices(earlier, plan), Choices(omit=carried_choices([*records.values()], plan).omit))
+        accepted = accepted_versions(self._state, self._org, study)
+        carried = carried_choices(earlier, plan)
+        # An approval that was taken back can add to the omitted columns, but its --include no longer counts.
+        for history in (approved, accepted):
+            omit = carried_choices([records[version.id] for version in history if version.id in records], plan).omit
+            carried = merged(carried, Choices(omit=omit))
         hints = () if last is None else last.read_as
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = lost_drops(earlier[0][1], plan) if earlier else []
@@ -182,6 +187,8 @@ class StudyApprovals:
                 chosen = replace(chosen, choices=merged(carried, added), read_as=read_as)
         elif last is None:
             raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
+        elif accepted and accepted[0].id != versions[0].id and await self._sha256(accepted[0]) != last.sha256:
+            raise OperatorRefusal(f"you ended study {versions[0].id.hex()[:8]}, which had other data; {_CHOOSE_AGAIN}")
         elif lost:
             raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
         else:
@@ -202,11 +209,17 @@ class StudyApprovals:
             if texts
         ]
         notes += [
-            f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so its options, such as "
-            "--omit, no longer apply"
+            f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so the options that you "
+            "added there, such as --omit, no longer apply"
             for version in unrecorded_versions(approved, records, plan)
         ]
         return replace(chosen, choices=choices, notes=tuple(notes))
+
+    async def _sha256(self, version: StudyView) -> Digest | None:
+        """That of the table of an earlier approval; None if the record is lost."""
+        with suppress(AnalyticsError):
+            return (await asyncio.to_thread(self._data.choices, version)).sha256
+        return None
 
     def _table_name(self, version: StudyView) -> str | None:
         """The name of the file or data set of an earlier approval. Blocking."""
@@ -362,11 +375,10 @@ class StudyApprovals:
         if earlier is not None and earlier.asked:
             answered, k = f"the data that answered study {earlier.id.hex()[:8]}", plan_of(study).k
             risk = "comparing results reveals the sums of the rows that differ, so approve it only if"
-            try:
-                if (await asyncio.to_thread(self._data.choices, earlier)).sha256 != sha256:
-                    notes.append(f"this is not {answered}: {risk} at least {k} rows do")
-            except AnalyticsError:
+            if (used := await self._sha256(earlier)) is None:
                 notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
+            elif used != sha256:
+                notes.append(f"this is not {answered}: {risk} at least {k} rows do")
         return notes
 
     def _study(self, id_: Digest) -> StudyView:

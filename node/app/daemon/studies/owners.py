@@ -67,6 +67,9 @@ class OwnerConsent:
                 exposed = sorted({*including.terms.owners} - {*excluding.terms.owners, *including.allow_without})
                 if exposed and (other.origin == study.origin or self._uses(other, table)):
                     why = studies.consent_needed(including.id, exposed, protocol.in_force(self.state))
+                    if other.origin != study.origin and self._table(other) is None:
+                        lost = f"{self.org} has lost its record of study {other.id.hex()[:8]}"
+                        why = f"{lost}, so it must assume that both have the same table. {why}"
                     return why if other.asked else f"{why}\nOr end study {other.id.hex()[:8]}, which has no queries."
         return None
 
