@@ -19,7 +19,8 @@ _OPTIONS = ("time", "event", "event_level", "by", "family", "ties", "cohort")
 _HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
-    "Comparing those results with earlier ones reveals your sums, which can be a single row's values."
+    "Comparing those results with earlier ones reveals your sums, which can be a single row's values. Each study "
+    "needs its own consent."
 )
 WITHOUT_DENIED = (
     "Once the study has had queries, the other owners may not query the same tables without you, even after you "

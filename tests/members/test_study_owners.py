@@ -125,7 +125,7 @@ async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_afte
         await net.start(owners=("m1",))
         net.id = both
 
-        with pytest.raises(OperatorRefusal, match=EXPOSED):
+        with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.* was proposed later. Add owners by amending"):
             await net.approve("m1")
 
 

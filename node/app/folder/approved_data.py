@@ -282,7 +282,7 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
         records, name = vault.records_of(chosen.data)
         version = records.version(name, chosen.number) if chosen.root is None else records.find(name, chosen.root)
         if version is None:
-            raise LearnerError(f"the version of {chosen.data} that was approved for this job is not in the vault")
+            raise LearnerError(f"the version of {chosen.data} that was approved is not in the vault")
         _require_usable(version, chosen)
         file_name = _original_name(vault, version) if chosen.is_opaque else f"{name}.{version.kind}"
         descriptor = memory_file(name)

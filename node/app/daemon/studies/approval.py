@@ -213,6 +213,8 @@ class StudyApprovals:
             "added there, such as --omit, no longer apply"
             for version in unrecorded_versions(approved, records, plan)
         ]
+        if not (options.data or options.data_set):
+            notes.append(f"reusing {chosen.name}, with which you approved study {versions[0].id.hex()[:8]}")
         return replace(chosen, choices=choices, notes=tuple(notes))
 
     async def _sha256(self, version: StudyView) -> Digest | None:

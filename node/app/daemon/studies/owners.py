@@ -67,6 +67,11 @@ class OwnerConsent:
                 exposed = sorted({*including.terms.owners} - {*excluding.terms.owners, *including.allow_without})
                 if exposed and (other.origin == study.origin or self._uses(other, table)):
                     why = studies.consent_needed(including.id, exposed, protocol.in_force(self.state))
+                    if including is study and study.state is StudyState.PROPOSED:
+                        why = (
+                            f"The same queries with and without {', '.join(exposed)} can reveal single rows, and the "
+                            f"smaller study {other.id.hex()[:8]} was proposed later. Add owners by amending that one."
+                        )
                     if other.origin != study.origin and self._table(other) is None:
                         lost = f"{self.org} has lost its record of study {other.id.hex()[:8]}"
                         why = f"{lost}, so it must assume that both have the same table. {why}"

@@ -116,7 +116,7 @@ async def test_an_approval_means_its_version_also_where_the_vault_counts_anew(de
     assert (await desk.rows.path(JOB)).read_bytes() == ROWS
     await desk.rows.close()
     desk.vault().records.forget(replace(version, number=3))
-    with pytest.raises(LearnerError, match="that was approved for this job is not in the vault"):
+    with pytest.raises(LearnerError, match="that was approved is not in the vault"):
         await desk.rows.path(JOB)
 
 
