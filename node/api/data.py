@@ -20,7 +20,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.authoring.files.checks.data import description_problems
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
@@ -380,13 +380,15 @@ class Data:
         """The uses that end with a version, and notes on those that go on."""
         # Imported lazily: loads the catalogue of programs.
         from node.api.data_uses import remaining_uses, uses_of
+        from node.app.daemon.consent.pending import PendingState
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
             return (), ()
         org = self._session.settings.org_id
         with closing(SqliteReader(ledger, frozen=True)) as state:
             ending = tuple(uses_of(state, org, version.data, version.root))
-            return ending, tuple(remaining_uses(state, org, version, stored))
+            pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(Folder(self._session.folder)))
+            return ending, tuple(remaining_uses(pending, org, version, stored))
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:

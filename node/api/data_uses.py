@@ -68,6 +68,6 @@ def remaining_uses(state: StateReader, org: OrgId, deleted: Version, stored: Seq
                 else f"unauthorize {deleted.name} --to {grant['recipient']}"
             )
             yield (
-                f"WARNING: {grant['recipient']} can go on using what it has fetched, also in running jobs and studies. "
-                f"To end its grant, run: lepton data {command}"
+                f"WARNING: {grant['recipient']} can go on using anything that it has fetched, also in running jobs "
+                f"and studies. To end its grant, run: lepton data {command}"
             )

@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
 SHELL = re.compile(r"^```sh.*?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"(?:^|[(\s])(scripts/spawn(?: .*)?|lepton .*)$")
+ADVISED = re.compile(r"(?:[Rr]un|use|with|:) `?lepton ([a-z][a-z-]*)(?: ([a-z][a-z0-9-]*))?")
 IN_TEXT = re.compile(r"`(lepton [^`]+)`")
 
 
@@ -58,6 +59,17 @@ def test_every_command_that_a_text_names_exists(page):
             assert command is not None, named
         options = {option for parameter in command.params for option in parameter.opts} | {"--help", "-h"}
         assert {word for word in words if word.startswith("--")} <= options, named
+
+
+def test_every_command_that_a_message_advises_exists():
+    root = get_command(lepton)
+    advised = {named for path in ROOT.glob("node/**/*.py") for named in ADVISED.findall(path.read_text())}
+
+    assert len(advised) > 50
+    for first, second in advised:
+        command = root.get_command(None, first)
+        assert command is not None, first
+        assert not (second and hasattr(command, "get_command")) or command.get_command(None, second), (first, second)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))

@@ -125,6 +125,12 @@ async def test_deleting_a_version_names_the_versions_and_grants_that_stay_in_use
         assert f"lepton data revoke {granted.hex()[:8]}" in notes[1]
         assert "Versions of rows in your vault: 1\n" in listed.output
 
+        await cluster.kill(M1)
+        notes.clear()
+        assert (await member.requests.revoke(granted.hex(), "The study is over.")).code == "pending"
+        await member.data.remove("rows")
+        assert not any("To end its grant" in note for note in notes)
+
 
 async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_path):
     async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2], say=print) as member:

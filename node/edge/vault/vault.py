@@ -334,7 +334,7 @@ class Vault:
         if version.received is not None and version.received.operation not in ("", DOWNLOAD):
             raise VaultError(
                 f"cannot export {version.data}: it was fetched for the operation {version.received.operation}. "
-                f"Run lepton access request with --operation {DOWNLOAD}; once that request is granted, "
+                f"Run lepton data request with --operation {DOWNLOAD}; once that request is granted, "
                 "use lepton data fetch to fetch it with --basis REQUEST_ID"
             )
         return self._reader(version).extract(folder, progress)
