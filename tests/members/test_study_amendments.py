@@ -76,6 +76,23 @@ async def test_an_omitted_column_cannot_return_under_a_new_name_in_a_new_table()
             assert (await review(net, "renamed.csv", choices={choice: ["points"]}))["choices"]["omit"] == omitted
 
 
+async def test_a_refused_approval_does_not_include_a_renamed_column():
+    async with study_cluster(2, analyst=False) as net:
+        first = await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        root = net.cluster["m1"].folder.root
+        (root / "renamed.csv").write_text((root / "rows.csv").read_text().replace("score", "points"))
+        mistake = await net.propose(with_score_as("points"), amends=first)
+        await net.approve("m1", "renamed.csv", choices={"include": ["points"]})
+        async with client(net.cluster["m1"]) as owner:
+            await owner.studies.refuse(mistake.hex(), "That was a mistake.")
+
+        await net.propose(with_score_as("points"), amends=first)
+
+        with pytest.raises(OperatorRefusal, match=r"you omitted score.*--omit points"):
+            await review(net, "renamed.csv")
+
+
 async def test_an_approval_that_the_owner_took_back_only_adds_omissions():
     async with study_cluster(2, analyst=False) as net:
         first = await net.propose()

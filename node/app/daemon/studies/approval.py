@@ -171,15 +171,16 @@ class StudyApprovals:
         accepted = accepted_versions(self._state, self._org, study)
         carried = carried_choices(earlier, plan)
         # An approval that was taken back can add to the omitted columns, but its --include no longer counts.
-        for history in (approved, accepted):
-            omit = carried_choices([records[version.id] for version in history if version.id in records], plan).omit
-            carried = merged(carried, Choices(omit=omit))
+        histories = [[records[one.id] for one in each if one.id in records] for each in (approved, accepted)]
+        for history in histories:
+            carried = merged(carried, Choices(omit=carried_choices(history, plan).omit))
         hints = () if last is None else last.read_as
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = lost_drops(earlier[0][1], plan) if earlier else []
         if options.data or options.data_set:
-            if why := why_omissions_unclear([*records.values()], plan, (*added.omit, *include)):
-                raise OperatorRefusal(why)
+            for history in histories:
+                if why := why_omissions_unclear(history, plan, (*carried.omit, *added.omit, *include)):
+                    raise OperatorRefusal(why)
             # The other options describe the earlier table, and may not fit another.
             chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
             table = None if last is None else await asyncio.to_thread(self._table_name, versions[0])
