@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, cast
@@ -11,6 +12,7 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.ownership import whose
+from node.operator.actor import caller, to_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.shapes import Job, JobSummary, ModelVersion, Status
@@ -30,6 +32,16 @@ PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
 """Allows for a large model over a slow link. The call fails at once if no member has the model."""
+
+
+class _Stub:
+    """The service's methods. Each call names the person who makes it."""
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._methods = operator_pb2_grpc.OperatorStub(channel)  # type: ignore[no-untyped-call]
+
+    def __getattr__(self, name: str) -> Any:
+        return partial(getattr(self._methods, name), metadata=to_metadata(caller()))
 
 
 class OperatorClient:
@@ -52,7 +64,7 @@ class OperatorClient:
                 ("grpc.enable_retries", 0),
             ],
         )
-        self._stub = operator_pb2_grpc.OperatorStub(self._channel)  # type: ignore[no-untyped-call]
+        self._stub = _Stub(self._channel)
 
     async def __aenter__(self) -> Self:
         return self

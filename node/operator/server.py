@@ -11,6 +11,7 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
+from node.operator.actor import ACTOR, from_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
@@ -293,7 +294,9 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
 
 @asynccontextmanager
 async def _refusals(context: Any) -> AsyncIterator[None]:
-    """Send the backend's refusal to the caller."""
+    """Act for the caller, and send it the backend's refusal."""
+    # Each call has its own task, and so its own context.
+    ACTOR.set(from_metadata(context.invocation_metadata()))
     try:
         yield
     except OperatorRefusal as refusal:

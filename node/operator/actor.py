@@ -1,0 +1,60 @@
+"""The person for whom a call is made. Actors are local to one member, and never reach the ledger.
+
+The dashboard and the HTTP API set `ACTOR` for each request. `OperatorClient` sends it with each call, and the daemon
+sets it again for that call. The daemon believes the name, because only the folder's owner can open its socket.
+"""
+
+import json
+import os
+import pwd
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Literal
+
+_KEY = "lepton-actor"
+
+
+@dataclass(frozen=True, slots=True)
+class Actor:
+    """A user of the dashboard or the API, or the Unix user who runs a command."""
+
+    name: str
+    via: Literal["command", "dashboard", "api"]
+
+
+ACTOR: ContextVar[Actor | None] = ContextVar("actor", default=None)
+"""In the daemon, None means that it acts by itself."""
+
+
+@contextmanager
+def acting_as(actor: Actor | None) -> Iterator[None]:
+    """Attribute the calls in this block, and in the tasks and threads that inherit its context, to `actor`."""
+    token = ACTOR.set(actor)
+    try:
+        yield
+    finally:
+        ACTOR.reset(token)
+
+
+def caller() -> Actor:
+    """The user of the current request, or else the Unix user of this process."""
+    return ACTOR.get() or unix_user()
+
+
+def unix_user() -> Actor:
+    """This process's user. The environment, which the user controls, is not consulted."""
+    with suppress(KeyError):
+        return Actor(pwd.getpwuid(os.geteuid()).pw_name, "command")
+    return Actor(str(os.geteuid()), "command")
+
+
+def to_metadata(actor: Actor) -> tuple[tuple[str, str], ...]:
+    """The gRPC metadata that names an actor."""
+    return ((_KEY, json.dumps([actor.name, actor.via])),)
+
+
+def from_metadata(metadata: Iterable[tuple[str, Any]]) -> Actor:
+    """The actor of a call. Commands of earlier releases name none, and run as the daemon's user."""
+    return next((Actor(*json.loads(value)) for key, value in metadata if key == _KEY), None) or unix_user()
