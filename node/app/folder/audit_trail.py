@@ -49,7 +49,7 @@ class AuditTrail:
     """
 
     def __init__(self, folder: Folder) -> None:
-        self.directory = folder.root / "audit"
+        self.directory = folder.audit
 
     def record(self, event: str, *, actor: Actor | EllipsisType | None = ..., **fields: object) -> None:
         """Append an entry, such as `record("signed-in", address=...)`. A failure is logged, and blocks nothing."""

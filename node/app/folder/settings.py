@@ -26,6 +26,7 @@
     DIR/web.json         address and secret of the running daemon's dashboard
     DIR/web-users/       the dashboard's named users, and the hashes of their links
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
+    DIR/audit/           the audit trail: who did what, and each use of this member's data
 """
 
 import ipaddress
@@ -393,6 +394,7 @@ class Folder:
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")
     withdrawals = _FolderPath("withdrawals")
+    audit = _FolderPath("audit")
 
 
 def read_settings(root: Path) -> Settings:
