@@ -18,7 +18,7 @@ _FIRST_DAY: Final = datetime.date(1900, 3, 1)
 # ECMA-376, ST_Xstring: a character that XML cannot hold is written as _xHHHH_, and so is an underscore that would
 # begin such a sequence.
 _TO_ESCAPE: Final = re.compile("[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4})")
-_ESCAPED: Final = re.compile("_x(00[01][0-9A-F]|005F|FFF[EF])_")
+_ESCAPED: Final = re.compile("_x((?i:00[01][0-9A-F]|005F|FFF[EF]))_")
 
 
 def excel_cell(sheet: Any, value: Any) -> Any:

@@ -7,6 +7,7 @@ from itertools import takewhile
 
 import numpy as np
 import pyarrow as pa
+from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.base.file_limits import CELLS, TEXT, require_row_size
 from node.tables.errors import TableError, reporting_limits
@@ -25,6 +26,11 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     measured: dict[str, tuple[int, int]] = {}
     with _opened(source, measured) as archive:
         book = read_book(archive)
+        if read_as.excel_dates and book.epoch == MAC_EPOCH:
+            raise TableError(
+                f"{source.name} counts days from 1904, so excel-date would give dates that are four years early: "
+                "format the column as a date in Excel instead"
+            )
         sheet = _find_sheet(source, archive, book, read_as.sheet)
         merged = find_merged(source.name, archive.pieces(sheet.part))
         sample = _sample(source, book.rows(archive, sheet), merged)

@@ -33,6 +33,10 @@ from node.tables.xlsx.archive import Archive, require_cell_size
 
 _FORMAT_CHARACTERS_MAX: Final = 255
 """Excel's limit for a number format."""
+_REGIONAL_FORMATS: Final = dict.fromkeys((*range(27, 37), *range(50, 59), *range(71, 82)), "yyyy-mm-dd") | {
+    79: "[h]:mm"
+}
+"""The built-in dates, times and durations of Chinese, Japanese, Korean and Thai Excel, which openpyxl doesn't list."""
 
 Row = tuple[int, dict[int, str]]
 """(the row's number from 1, the text of each cell that has a value, by column from 0)."""
@@ -187,7 +191,7 @@ def _strings(archive: Archive, part: str) -> Iterator[str]:
 
 
 def _time_styles(archive: Archive, part: str) -> dict[int, bool]:
-    formats, styles = dict(BUILTIN_FORMATS), []
+    formats, styles = BUILTIN_FORMATS | _REGIONAL_FORMATS, []
     for parent, name, attributes, _ in archive.elements(part):
         if (parent, name) == ("numFmts", "numFmt"):
             formats[int(attributes["numFmtId"])] = attributes["formatCode"][:_FORMAT_CHARACTERS_MAX]

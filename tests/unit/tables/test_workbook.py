@@ -6,8 +6,10 @@ import zipfile
 import pyarrow as pa
 import pytest
 from openpyxl import Workbook
+from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.tables import TableError, file_source, open_rows
+from node.tables.read_as import parse_read_as
 from tests.tools.oversized import text_row, workbook
 
 
@@ -65,3 +67,33 @@ def test_date_styles_are_found_in_a_part_of_any_name(tmp_path):
     rewrite(tmp_path / "rows.xlsx", lambda *part: [text.replace("styles.xml", "looks.xml") for text in part])
 
     assert read(tmp_path / "rows.xlsx") == {"x": ["1"], "day": ["2021-05-17"]}
+
+
+def serial_dates(path, epoch=None):
+    book = Workbook()
+    book.epoch = epoch or book.epoch
+    for row in (["id", "admitted"], [1, 45292], [2, 45293]):
+        book.active.append(row)
+        book.active.cell(book.active.max_row, 2).number_format = "General" if epoch else "mm-dd-yy"
+    book.save(path)
+
+
+@pytest.mark.parametrize("number_format", [27, 31, 36, 57, 58, 71, 81])
+def test_built_in_regional_date_formats_are_dates(tmp_path, number_format):
+    serial_dates(tmp_path / "rows.xlsx")
+    rewrite(tmp_path / "rows.xlsx", lambda name, xml: (name, xml.replace('FmtId="14"', f'FmtId="{number_format}"')))
+
+    assert read(tmp_path / "rows.xlsx")["admitted"] == ["2024-01-01", "2024-01-02"]
+
+
+def test_serial_dates_of_a_1904_workbook_are_refused(tmp_path):
+    serial_dates(tmp_path / "rows.xlsx", MAC_EPOCH)
+
+    with pytest.raises(TableError, match="counts days from 1904"):
+        open_rows(file_source(tmp_path / "rows.xlsx"), read_as=parse_read_as(["excel-date=admitted"]))
+
+
+def test_escaped_characters_may_have_lower_case_digits(tmp_path):
+    workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), *[text_row("a_x000d_b", "c_x005f_x000d_")] * 2])
+
+    assert read(tmp_path / "rows.xlsx") == {"x": ["a\rb"] * 2, "y": ["c_x000d_"] * 2}
