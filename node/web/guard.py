@@ -110,7 +110,7 @@ class Guard:
                 "Unknown host name. Use the address that lepton web prints. Behind a reverse proxy, set url under "
                 "[web] in node.toml.",
             )
-        public = self._login.url or ""
+        public = self._login.public_origin
         # A proxy may rewrite `Host` or drop its port, so the public URL is compared as a whole, with its scheme.
         is_public_host = host in (urlsplit(public).netloc, urlsplit(public).hostname)
         is_same_origin = (origin == public != "") or (origin_host == host and not is_public_host)

@@ -23,6 +23,7 @@ from node.web.actions import Actions
 from node.web.guard import Guard
 from node.web.pages import Pages
 from node.web.sessions import Sessions
+from node.web.sub_path import SubPath
 from node.web.uploads import Uploads
 
 STATIC = Path(__file__).with_name("static")
@@ -100,7 +101,7 @@ async def serve(
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
             org = read_settings(folder.root).org
             config = uvicorn.Config(
-                application(member, org, folder.root, login, uploads),
+                SubPath(application(member, org, folder.root, login, uploads), login.prefix),
                 log_config=None,
                 log_level="critical",
                 access_log=False,

@@ -214,6 +214,6 @@ async def test_the_configured_url_of_a_reverse_proxy_is_accepted_and_no_other():
         for origin in ("http://lepton.example:8443", "https://lepton.example", "null", ""):
             for host in ("lepton.example:8443", "lepton.example"):
                 assert (await browser.open("/do/jobs.stop", {}, Host=host, Origin=origin))[0] == 403
-    for invalid in ("lepton.example", "https://x/lepton", "https://a:b@x", "https://x:99999"):
-        with pytest.raises(ValueError, match="without a path"):
+    for invalid in ("lepton.example", "https://x/lepton?x", "https://a:b@x", "https://x:99999"):
+        with pytest.raises(ValueError, match="expected a URL"):
             Web(listen=listen, url=invalid)

@@ -11,6 +11,7 @@ import secrets
 import time
 from dataclasses import asdict, dataclass, field
 from typing import Literal
+from urllib.parse import urlsplit
 
 from node.app.folder.settings import Folder, SettingsError
 from node.edge.storage import PRIVATE_MODE, write_atomically
@@ -35,6 +36,16 @@ class Login:
     secret: str = field(default_factory=lambda: secrets.token_hex(32), repr=False)
     url: str | None = None
     """The base URL of a reverse proxy, from the settings."""
+
+    @property
+    def prefix(self) -> str:
+        """The path of `url`, such as `/lepton`. Empty at the root."""
+        return urlsplit(self.url or "").path
+
+    @property
+    def public_origin(self) -> str:
+        """`url` without its path. Empty without a proxy."""
+        return (self.url or "").removesuffix(self.prefix)
 
     def link(self, token: str | None = None) -> str:
         """The login URL for a named user's token, or else one with full access that is valid for `LINK_S` seconds."""

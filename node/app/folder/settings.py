@@ -85,12 +85,13 @@ def _check_address(text: str) -> str:
 
 
 def _check_public_url(url: str) -> str:
-    """Normalize the URL to the form in which browsers send it as their `Origin` header."""
-    parts = re.fullmatch(r"(https?)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(?::([1-9][0-9]{0,4}))?/?", url.lower())
+    """Normalize the origin to the form in which browsers send it as their `Origin` header. The path keeps its case."""
+    pattern = r"(https?)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(?::([1-9][0-9]{0,4}))?((?:/[\w~-][\w.~-]*)*)/?"
+    parts = re.fullmatch(pattern, url, re.ASCII | re.IGNORECASE)
     if parts is None or int(parts[3] or 0) > 65_535:
-        raise ValueError('expected a URL without a path or credentials, such as "https://lepton.north.example"')
-    scheme, host, port = parts.groups()
-    return f"{scheme}://{host}" if port in (None, {"http": "80", "https": "443"}[scheme]) else parts[0].rstrip("/")
+        raise ValueError('expected a URL without credentials or a query, such as "https://north.example/lepton"')
+    scheme, host, port, path = parts[1].lower(), parts[2].lower(), parts[3], parts[4]
+    return f"{scheme}://{host}{'' if port in (None, {'http': '80', 'https': '443'}[scheme]) else f':{port}'}{path}"
 
 
 def _check_proxy(url: str) -> str:
@@ -269,7 +270,7 @@ class Web(_Strict):
     upload_bytes: Annotated[int, Field(ge=1)] = 1 << 30
     """The size limit for a file that is uploaded in the dashboard, by default 1 GiB."""
     url: Annotated[str, AfterValidator(_check_public_url)] | None = None
-    """The address at which browsers reach the dashboard through a reverse proxy. Needs `listen`."""
+    """The address at which browsers reach the dashboard through a reverse proxy, with any sub-path. Needs `listen`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

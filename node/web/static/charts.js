@@ -3,6 +3,7 @@
 
 const WIDTHS = { bold: 2.25, thin: 1.1, dashed: 1.5 };
 const ROUND_STEPS = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1e3, 2e3, 5e3, 1e4, 2e4, 5e4];
+const VENDOR = new URL("vendor/", document.currentScript.src);
 const plots = new Map();
 let library;
 
@@ -12,8 +13,8 @@ async function showCharts() {
   }
   if (!document.querySelector("[data-chart]")) return;
   await (library ??= Promise.all([
-    loaded("link", { rel: "stylesheet", href: "/static/vendor/uPlot.min.css" }),
-    loaded("script", { src: "/static/vendor/uPlot.iife.min.js" }),
+    loaded("link", { rel: "stylesheet", href: `${VENDOR}uPlot.min.css` }),
+    loaded("script", { src: `${VENDOR}uPlot.iife.min.js` }),
   ]));
   for (const element of document.querySelectorAll("[data-chart]")) {
     if (element.shown !== element.dataset.chart) update(element);

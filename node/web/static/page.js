@@ -1,6 +1,7 @@
 // Localizes times, uploads files, keeps choices across live updates, and warns when those stop.
 "use strict";
 
+const UPLOADS = new URL("../uploads/", document.currentScript.src);
 const language = document.documentElement.lang;
 const moment = new Intl.DateTimeFormat(language, { dateStyle: "medium", timeStyle: "short" });
 const second = new Intl.DateTimeFormat(language, { dateStyle: "medium", timeStyle: "medium" });
@@ -52,7 +53,7 @@ async function send(event) {
 }
 
 async function upload(file) {
-  const answer = await fetch(`/uploads/${encodeURIComponent(file.name)}`, { method: "POST", body: file });
+  const answer = await fetch(UPLOADS + encodeURIComponent(file.name), { method: "POST", body: file });
   const text = await answer.text();
   if (answer.ok) return text;
   throw new Error(answer.headers.get("Content-Type")?.startsWith("text/plain") ? text : answer.statusText);
