@@ -1,0 +1,143 @@
+"""The methods of the HTTP API, for the server, its OpenAPI document and the client. See docs/http-api.md.
+
+`POST /api/v1/TOPIC/METHOD` takes the keyword arguments of `member.TOPIC.METHOD` as a JSON object. Only the arguments
+listed here exist, and none of them is a path on the server.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Annotated, Any, Final, Literal
+
+from pydantic import Field
+
+from node.api import http_shapes as shapes
+
+PREFIX: Final = "/api/v1"
+WAIT_S_MAX: Final = 40.0
+"""After this time, a call replies with status 202 and the method to poll. Proxies allow about a minute."""
+BODY_BYTES_MAX: Final = 4 << 20
+
+Id = Annotated[str, Field(pattern="^[0-9a-fA-F]{1,64}$", description="An id, or a unique prefix of one.")]
+StudyId = Annotated[
+    str, Field(pattern="^[0-9a-fA-F]{0,64}$", description="An id or a unique prefix. Default: your only study.")
+]
+ModelName = Annotated[
+    str, Field(pattern="^[0-9a-fA-F]{1,64}(/[0-9]{1,9})?$", description="JOB for a job's result, or JOB/ROUND.")
+]
+Upload = Annotated[str, Field(max_length=64, description="The result of `POST /uploads/NAME`.")]
+Text = Annotated[str, Field(max_length=10_000)]
+Texts = Annotated[list[Text], Field(max_length=10_000)]
+Number = Annotated[int, Field(ge=0, lt=1 << 63)]
+Level = Text | int
+StudyText = Annotated[str, Field(description="The text of a study file, in TOML.")]
+WaitS = Annotated[float, Field(ge=0, le=WAIT_S_MAX, description="How many seconds to wait for the result.")]
+ResultFormat = Literal["html", "xlsx", "csv", "svg", "txt", "json"]
+
+
+@dataclass(frozen=True, slots=True)
+class Method:
+    """A method's arguments with their types. An omitted argument has the Python client's default."""
+
+    summary: str
+    result: Any
+    """The type of `result` in the reply, or `bytes` if the reply is a file."""
+    required: Mapping[str, Any] = field(default_factory=dict)
+    optional: Mapping[str, Any] = field(default_factory=dict)
+
+
+def _query(summary: str, required: Mapping[str, Any], **optional: Any) -> Method:
+    common = {"study": StudyId, "cohort": Text | None, "wait_s": WaitS}
+    return Method(summary, shapes.StatsResult, required, {**optional, **common})
+
+
+_JOB, _STUDY, _QUERY = {"job": Id}, {"study": Id}, {"query": Id}
+_DATA = {
+    "data": Annotated[Text, Field(description="One of the `files` of `data.choices`.")],
+    "data_set": Annotated[Text, Field(description="One of the `data_sets` of `data.choices`.")],
+    "basis": Text,
+    **dict.fromkeys(("read_as", "missing", "real"), Texts),
+}
+_STUDY_DATA = {
+    **_DATA,
+    **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
+    "trim_cohorts": bool | None,
+}
+_AMENDMENTS = {
+    "study": StudyId,
+    "text": StudyText,
+    **dict.fromkeys(("without", "where", "complete", "levels", "numeric", "missing"), Texts),
+    **dict.fromkeys(("cuts", "time_grids", "exposures"), Texts),
+    "cohort": Text | None,
+    "k": Number | None,
+}
+_REFERENCES = dict[Text, Level] | None
+
+METHODS: Final[Mapping[str, Method]] = {
+    "member.status": Method("The state of the member and its connections.", shapes.Status),
+    "member.whoami": Method("Your name, roles and assignments.", shapes.Identity),
+    "member.waiting": Method("The studies, queries and jobs that wait for this member's decision.", shapes.Waiting),
+    "data.choices": Method("The data with which you can approve a study or a job.", shapes.DataChoices),
+    "calls.wait": Method("Wait for a slow call. The reply is that call's.", Any, {"call": Text}),
+    "studies.list": Method("The most recent studies, newest first.", list[shapes.StudySummary]),
+    "studies.get": Method("A study with its plan and recent queries.", shapes.Study, {}, {"study": StudyId}),
+    "studies.file": Method("A study's file, to edit for an amendment.", str, {}, {"study": StudyId}),
+    "studies.propose": Method("Propose a study, permanently and to all members.", shapes.Outcome, {"text": StudyText}),
+    "studies.amend": Method("Propose a new version of a study.", shapes.Outcome, {}, _AMENDMENTS),
+    "studies.review": Method("Check data against a study's plan.", shapes.StudyReview, _STUDY, _STUDY_DATA),
+    "studies.approve": Method("Approve a study.", shapes.Outcome, _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
+    "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),
+    "studies.withdraw": Method("End a study.", shapes.Outcome, _STUDY, {"why": Text, "allow_without_me": bool}),
+    "stats.count": _query("Count the rows.", {}),
+    "stats.table1": _query("Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None),
+    "stats.crosstab": _query("Cross-tabulate two categorical columns.", {"row": Text, "column": Text}),
+    "stats.histogram": _query("Count a column's values between its cut points.", {"column": Text}, by=Text | None),
+    "stats.glm": _query(
+        "Fit a generalized linear model, such as `disease ~ age + sex`.",
+        {"formula": Text},
+        family=Literal["gaussian", "binomial", "poisson"],
+        robust=bool,
+        ref=_REFERENCES,
+    ),
+    "stats.km": _query(
+        "Estimate Kaplan-Meier curves.", {"time": Text, "event": Text}, by=Text | None, event_level=Level | None
+    ),
+    "stats.cox": _query(
+        "Fit a Cox model, such as `Surv(time, status) ~ age`.",
+        {"formula": Text},
+        ties=Literal["efron", "breslow"],
+        event_level=Level | None,
+        ref=_REFERENCES,
+    ),
+    "stats.validate": Method(
+        "Validate a job's model.", shapes.StatsResult, {"model": Id}, {"study": StudyId, "wait_s": WaitS}
+    ),
+    "stats.list": Method("A study's recent queries.", list[shapes.QuerySummary], {}, {"study": StudyId}),
+    "stats.get": Method("The state of a query.", shapes.QuerySummary, _QUERY),
+    "stats.result": Method("The result of an earlier query.", shapes.StatsResult, _QUERY, {"wait_s": WaitS}),
+    "stats.download": Method("A result as a file. HTML is verifiable.", bytes, {**_QUERY, "format": ResultFormat}),
+    "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
+    "stats.approve": Method("Approve a query that its study does not permit automatically.", shapes.Outcome, _QUERY),
+    "stats.refuse": Method("Refuse a query. All members see why.", shapes.Outcome, {**_QUERY, "why": Text}),
+    "jobs.list": Method("The most recent jobs, newest first.", list[shapes.JobSummary]),
+    "jobs.get": Method("A job with its recipe and metrics.", shapes.Job, _JOB),
+    "jobs.continue_from": Method(
+        "Propose a job that resumes from a finished job's model.",
+        shapes.Outcome,
+        _JOB,
+        {"rounds": Number | None, "participants": Texts, "without": Texts},
+    ),
+    "jobs.approve": Method("Approve a job.", shapes.Outcome, _JOB, {**_DATA, "accept_range": Texts, "unit": Text}),
+    "jobs.refuse": Method("Refuse a job. All members see why.", shapes.Outcome, {**_JOB, "why": Text}),
+    "jobs.withdraw": Method("Withdraw a proposal that still waits for approvals.", shapes.Outcome, _JOB),
+    "jobs.start": Method("Start a job without the members that have not approved it.", shapes.Outcome, _JOB),
+    "jobs.stop": Method("Stop a job. Its result is the best model so far.", shapes.Outcome, _JOB),
+    "jobs.leave": Method("Stop training on this member's data.", shapes.Outcome, _JOB, {"why": Text}),
+    "models.list": Method("The models of a job's recent rounds, oldest first.", list[shapes.ModelVersion], _JOB),
+    "models.download": Method("A model's file.", bytes, {"model": ModelName}),
+    "model_cards.create": Method("The verifiable card of a job's result, in HTML.", bytes, _JOB),
+}
+
+
+def path_of(method: str) -> str:
+    """The path of a method such as `stats.glm`, below the dashboard's address."""
+    return f"{PREFIX}/{method.replace('.', '/')}"

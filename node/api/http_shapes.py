@@ -1,0 +1,137 @@
+"""The JSON documents of the HTTP API.
+
+Those from `node.api.shapes` list the fields that may leave the server, so a new field stays there until it is added.
+"""
+
+from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
+
+from typing_extensions import TypedDict
+
+from node.analytics.reports.format1.report import Report
+from node.api import shapes
+
+_JOB_SUMMARY = (
+    "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
+    "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
+    "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
+    "privacy_unit"
+)
+_STUDY_SUMMARY = (
+    "id name purpose state reason proposer proposed_ms owners analysts sites awaited kinds quota used expires_ms "
+    "amends superseded_by"
+)
+FIELDS: dict[type, str] = {
+    shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
+    shapes.Peer: "org connected height",
+    shapes.StudySummary: _STUDY_SUMMARY,
+    shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without compared_with changes",
+    shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
+    "digest decision",
+    shapes.JobSummary: _JOB_SUMMARY,
+    shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures recipe privacy protections",
+    shapes.ModelVersion: "training_round model is_result together members here contributors path",
+}
+LOCAL_FIELDS: dict[str, Any] = {"model_path": None, "path": None, "here": None, "notes": []}
+"""The fields that hold paths or describe this member's own rows, and the values that replace them. Only people who may
+see notes on the data get `notes`."""
+
+
+def _public(shape: Any) -> Any:
+    """A type with only the listed fields, from the `TypedDict` that pydantic needs before Python 3.12."""
+    if is_typeddict(shape):
+        hints = get_type_hints(shape)
+        names = FIELDS[shape].split() if shape in FIELDS else hints
+        public = TypedDict(shape.__name__, {name: _public(hints[name]) for name in names})  # type: ignore[operator]
+        public.__doc__ = shape.__doc__
+        return _PUBLIC.setdefault(shape, public)
+    arguments = get_args(shape)
+    if get_origin(shape) in (list, dict):
+        return get_origin(shape)[tuple(map(_public, arguments))]
+    return _public(arguments[0]) | None if arguments[1:] == (type(None),) else shape
+
+
+_PUBLIC: dict[type, Any] = {}
+Status, JobSummary, Job = _public(shapes.Status), _public(shapes.JobSummary), _public(shapes.Job)
+StudySummary, Study = _public(shapes.StudySummary), _public(shapes.Study)
+StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySummary)
+ModelVersion = _public(shapes.ModelVersion)
+
+
+class Identity(TypedDict):
+    """The user that a token belongs to."""
+
+    name: str
+    org: str
+    roles: list[str]
+    studies: list[str]
+    """The ids of the studies and jobs that it is assigned to."""
+    methods: list[str]
+    """The methods that its roles permit."""
+
+
+class Waiting(TypedDict):
+    """What waits for this member's decision."""
+
+    studies: list[StudySummary]  # type: ignore[valid-type]
+    queries: list[QuerySummary]  # type: ignore[valid-type]
+    jobs: list[JobSummary]  # type: ignore[valid-type]
+
+
+class DataChoices(TypedDict):
+    """The values of `data_set` and `data` in an approval."""
+
+    data_sets: list[str]
+    files: list[str]
+
+
+class Outcome(TypedDict):
+    """A transaction. Its id is also that of the study or job that it proposed."""
+
+    id: str
+    final: bool
+    height: int
+    accepted: bool
+    code: str
+    reason: str
+    notes: list[str]
+
+
+class StatsResult(TypedDict):
+    """A query's result. `report.json` has the numbers by name, and `report.tables` has them as they are printed."""
+
+    id: str
+    report: Report
+
+
+class Question(TypedDict):
+    """What to read before confirming. `rows` become permanently visible to all members."""
+
+    words: str
+    subject: str
+    columns: list[str]
+    rows: list[list[str]]
+    notes: list[str]
+
+
+class ErrorDetails(TypedDict, total=False):
+    """The fields of some types of error."""
+
+    query: str
+    rule: str
+    outcome: Outcome
+    question: Question
+    digest: str
+
+
+class Error(ErrorDetails):
+    """Why a call failed. `type` is the name of the Python client's exception."""
+
+    type: str
+    message: str
+
+
+class Poll(TypedDict):
+    """The call that continues an unfinished one."""
+
+    method: str
+    arguments: dict[str, str]
