@@ -1,11 +1,11 @@
 """Training jobs: drafting, proposing, approving, monitoring and stopping."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.errors import InvalidArgument
@@ -25,7 +25,6 @@ from node.base.read_hints import code_hints, describe_inapplicable
 from node.learning.spec.families import DRAFTABLE, TABULAR
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
-from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome
 
@@ -253,6 +252,10 @@ class Jobs:
         Raises:
             JobFileError: The job file is invalid.
         """
+        # Imported lazily: they load the training engine.
+        from node.api.job_proposals import for_network, publish
+        from node.app.jobs.proposal import ready_to_propose
+
         file, session = Path(file), self._session
         job = JobFile.read(
             file,
@@ -264,23 +267,27 @@ class Jobs:
             patience=patience,
             start_with=start_with,
         )
-        protocol = (await session.client.status())["protocol"]
-        proposal = job.proposal(file, len(await session.require_members(job.participants)), protocol)
-        terms = proposal.terms
-        if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(terms.recipe).recipe.reproducible:
-            session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
-        if JobSpec.lenient(terms.recipe).program is not None:
-            # Imported lazily: loads torch.
-            from node.app.jobs.proposal import OLDER_TRAINING_NOTE, ready_to_propose
+        proposal, protocol = await for_network(session, job, file)
+        folder = Folder(session.folder)
+        terms = await run_in_thread(lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol))
+        return await publish(session, replace(proposal, terms=terms), protocol)
 
-            folder = Folder(session.folder)
-            terms = await run_in_thread(
-                lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol)
-            )
-            if not JobSpec.parse(terms.recipe).recipe.follows_pytorch:
-                session.say(OLDER_TRAINING_NOTE)
-        outcome = await session.send("training", *replace(proposal, terms=terms).call(protocol))
-        return replace(outcome, notes=(*proposal.notes, *outcome.notes))
+    async def propose_prepared(
+        self, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
+    ) -> Outcome:
+        """Propose a job that was prepared on another machine, as a remote client's `propose` does.
+
+        It opens no file that `job` names, and neither runs the job's program nor allowlists it.
+
+        Args:
+            job: The job file as a JSON object, with a program's `source` instead of its `file`.
+            start: A program's initial parameters, as float32 tensors in safetensors format.
+            files: The extra files that the job shares, in any order.
+        """
+        # Imported lazily: loads the training engine.
+        from node.api.job_proposals import accept
+
+        return await accept(self._session, job, start, files)
 
     async def continue_from(
         self, job: str, *, rounds: int | None = None, participants: Sequence[str] = (), without: Sequence[str] = ()

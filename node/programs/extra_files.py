@@ -1,13 +1,11 @@
 """Finds and stores a program's extra files, such as pretrained weights. Only a file with the right digest is used."""
 
 import hashlib
-import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from node.base.atomic_files import atomic_write
 from node.base.errors import ExplainedError
 from node.base.output_links import require_no_output_link
 
@@ -69,15 +67,6 @@ class ExtraFiles:
         except ExtraFileError:
             return False
         return True
-
-    def stage(self, name: str, digest: str) -> None:
-        """Copy a file into the store for a proposal, where later edits of the original don't reach it.
-
-        Raises `ExtraFileError`, `OSError`.
-        """
-        assert self.store is not None, "only a member shares files"
-        with self.find(name, digest).open("rb") as source, atomic_write(self.store / STAGED / digest) as copy:
-            shutil.copyfileobj(source, copy, 1 << 20)
 
 
 def is_code(name: str) -> bool:

@@ -459,11 +459,16 @@ def read_job_file(file: Path) -> dict[str, Any]:
         raise JobFileError(f"{file} {error}") from error
     except ValueError as error:
         raise JobFileError(f"{file} is not valid {form}: {error}") from error
+    return check_document(file, job)
+
+
+def check_document(file: Path, job: Any) -> dict[str, Any]:
+    """Check that a decoded job file has the required fields, and no misplaced protection. Raises `JobFileError`."""
     with _blaming(file):
         job = _normalized(job)
     missing = [f"`{name}`" for name in _REQUIRED if name not in job] if isinstance(job, dict) else None
     if missing != []:
-        what = "must have" if form == "TOML" else "must be a JSON object with"
+        what = "must have" if file.suffix.lower() == ".toml" else "must be a JSON object with"
         cause = f"; it has no {', '.join(missing)}" if missing else ""
         raise JobFileError(f"{file} {what} `name`, `purpose`, `rounds` and `recipe`{cause}")
     for name in ("name", "purpose"):

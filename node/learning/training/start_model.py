@@ -6,11 +6,10 @@ proposer runs that initialization, and it distributes the result as a start file
 
 import numpy as np
 
-from node.learning.program.catalog import is_builtin
 from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
-from node.learning.spec.columns import Numeric
-from node.learning.spec.modelfile import start_of, write_start
+from node.learning.program.start_recipe import with_start
+from node.learning.spec.modelfile import write_start
 from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
 from node.learning.spec.size import require_size
 from node.learning.training.model import check_private_program
@@ -34,15 +33,6 @@ def build_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSI
     if recipe.privacy is not None:
         check_private_program(recipe)
     return write_start(tensors, frozen)
-
-
-def with_start(recipe: Recipe, file: bytes, version: StartVersion) -> Recipe:
-    """Return a program's recipe for a new job of this version, which begins with this start file."""
-    assert isinstance(recipe.model, Program)
-    is_asked = recipe.standardize_targets or (is_builtin(recipe.model) and isinstance(recipe.label, Numeric))
-    # Earlier versions always standardize, and their daemons don't know the field.
-    standardize = is_asked and version >= PLAIN_PYTORCH_VERSION
-    return recipe.model_copy(update={"start": start_of(file, version), "standardize_targets": standardize})
 
 
 def with_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSION) -> tuple[Recipe, bytes]:
