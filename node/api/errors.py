@@ -6,6 +6,7 @@ OperatorError            a call to the daemon failed
 └── NotAccepted          the transaction was refused, or is not in a block yet
 InvalidArgument          an argument is invalid
 DatabaseError            a database source cannot be reached, or its SQL query failed
+QueryPending             a statistical query has not finished yet
 QueryFailed              a statistical query ended without a result
 └── QueryBlocked         a disclosure rule stopped it
 """
@@ -33,6 +34,14 @@ class NotAccepted(OperatorError):
             )
         super().__init__(message)
         self.outcome = outcome
+
+
+class QueryPending(ExplainedError):
+    """A query continues beyond the time given to `Stats.within`; `query` is its id."""
+
+    def __init__(self, query: str) -> None:
+        super().__init__(f"query {query[:8]} has not finished; to get its result, run: lepton stats show {query[:8]}")
+        self.query = query
 
 
 class QueryFailed(ExplainedError):

@@ -15,7 +15,9 @@ from node.api import http_shapes as shapes
 PREFIX: Final = "/api/v1"
 WAIT_S_MAX: Final = 40.0
 """After this time, a call replies with status 202 and the method to poll. Proxies allow about a minute."""
-BODY_BYTES_MAX: Final = 4 << 20
+BODY_BYTES_MAX: Final = 8 << 20
+UPLOADS_MAX: Final = 65
+"""A job's initial parameters and its extra files."""
 
 Id = Annotated[str, Field(pattern="^[0-9a-fA-F]{1,64}$", description="An id, or a unique prefix of one.")]
 StudyId = Annotated[
@@ -120,6 +122,12 @@ METHODS: Final[Mapping[str, Method]] = {
     "stats.refuse": Method("Refuse a query. All members see why.", shapes.Outcome, {**_QUERY, "why": Text}),
     "jobs.list": Method("The most recent jobs, newest first.", list[shapes.JobSummary]),
     "jobs.get": Method("A job with its recipe and metrics.", shapes.Job, _JOB),
+    "jobs.propose": Method(
+        "Propose a job, permanently and to all members. The server does not run its program.",
+        shapes.Outcome,
+        {"job": Annotated[dict[str, Any], Field(description="The job file. A program has `source`, not `file`.")]},
+        {"start": Upload | None, "files": Annotated[list[Upload], Field(max_length=UPLOADS_MAX)]},
+    ),
     "jobs.continue_from": Method(
         "Propose a job that resumes from a finished job's model.",
         shapes.Outcome,
@@ -132,6 +140,9 @@ METHODS: Final[Mapping[str, Method]] = {
     "jobs.start": Method("Start a job without the members that have not approved it.", shapes.Outcome, _JOB),
     "jobs.stop": Method("Stop a job. Its result is the best model so far.", shapes.Outcome, _JOB),
     "jobs.leave": Method("Stop training on this member's data.", shapes.Outcome, _JOB, {"why": Text}),
+    "privacy.charge_summary": Method("What approving a job would charge to a budget.", str, _JOB, {"data_set": Text}),
+    "programs.get": Method("The source of a job's program.", shapes.Program, _JOB),
+    "programs.allow": Method("Let any job run this job's program here.", shapes.Program, _JOB),
     "models.list": Method("The models of a job's recent rounds, oldest first.", list[shapes.ModelVersion], _JOB),
     "models.download": Method("A model's file.", bytes, {"model": ModelName}),
     "model_cards.create": Method("The verifiable card of a job's result, in HTML.", bytes, _JOB),

@@ -3,8 +3,9 @@
 Those from `node.api.shapes` list the fields that may leave the server, so a new field stays there until it is added.
 """
 
-from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, get_args, get_origin, get_type_hints, is_typeddict
 
+from pydantic import PlainSerializer
 from typing_extensions import TypedDict
 
 from node.analytics.reports.format1.report import Report
@@ -31,9 +32,20 @@ FIELDS: dict[type, str] = {
     shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures recipe privacy protections",
     shapes.ModelVersion: "training_round model is_result together members here contributors path",
 }
-LOCAL_FIELDS: dict[str, Any] = {"model_path": None, "path": None, "here": None, "notes": []}
-"""The fields that hold paths or describe this member's own rows, and the values that replace them. Only people who may
-see notes on the data get `notes`."""
+LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
+    **dict.fromkeys(("model_path", "path"), ("server.files", None)),
+    "here": ("data.notes", None),
+    "notes": ("data.notes", []),
+}
+"""The fields that hold paths or describe this member's own rows: the permission to see each, and what others get."""
+
+
+def _field(name: str, hint: Any) -> Any:
+    """The context of the serialization is the user's `may`."""
+    if name not in LOCAL_FIELDS:
+        return _public(hint)
+    action, blank = LOCAL_FIELDS[name]
+    return Annotated[hint, PlainSerializer(lambda value, info: value if info.context(action) else blank, hint)]
 
 
 def _public(shape: Any) -> Any:
@@ -41,7 +53,7 @@ def _public(shape: Any) -> Any:
     if is_typeddict(shape):
         hints = get_type_hints(shape)
         names = FIELDS[shape].split() if shape in FIELDS else hints
-        public = TypedDict(shape.__name__, {name: _public(hints[name]) for name in names})  # type: ignore[operator]
+        public = TypedDict(shape.__name__, {name: _field(name, hints[name]) for name in names})  # type: ignore[operator]
         public.__doc__ = shape.__doc__
         return _PUBLIC.setdefault(shape, public)
     arguments = get_args(shape)
@@ -82,6 +94,13 @@ class DataChoices(TypedDict):
 
     data_sets: list[str]
     files: list[str]
+
+
+class Program(TypedDict):
+    """A job's custom program."""
+
+    digest: str
+    source: str
 
 
 class Outcome(TypedDict):

@@ -136,6 +136,10 @@ class Models:
         size = len(parameters) // FLOAT32_BYTES if trees is None else trees.nodes
         return Model(path, hashlib.sha256(content).hexdigest(), size, json.loads(preprocessing), version, trees)
 
+    async def file(self, model: str) -> Path:
+        """Return the path of a model's file in the member's folder."""
+        return (await self._file_of(model))[0]
+
     async def predict(
         self,
         model: Path | str,

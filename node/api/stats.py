@@ -2,6 +2,7 @@
 
 import asyncio
 import builtins
+import math
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -15,7 +16,7 @@ from node.analytics.reports.build import build_report
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.api.arguments import check_reason, parse_digest
-from node.api.errors import InvalidArgument, QueryBlocked, QueryFailed
+from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
 from node.api.session import Question, Session, accepted, run_in_thread
@@ -27,7 +28,8 @@ from node.api.study_text import query_text
 from node.app.jobs.queries import ask
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
-from node.operator import DaemonUnreachable, Outcome, topics
+from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.operator.actor import ACTOR
 
 if TYPE_CHECKING:
     from node.api.local_stats import LocalStats
@@ -52,8 +54,13 @@ class Stats(Queries):
         terms = fit.to_pandas()
     """
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, wait_s: float = math.inf) -> None:
         self._session = session
+        self._wait_s = wait_s
+
+    def within(self, wait_s: float) -> "Stats":
+        """Return the same queries, which raise `QueryPending` instead of waiting longer than this for a result."""
+        return Stats(self._session, wait_s)
 
     def on_file(
         self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
@@ -98,7 +105,7 @@ class Stats(Queries):
     async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
         details = await self._usable(study)
         plan = plan_of(details)
-        query = request.query(plan)
+        query = await run_in_thread(lambda: request.query(plan))
         incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
         cohort = choose_cohort(plan, query.complete_columns, incomplete, cohort)
         return await self._ask(details, plan, query.model_copy(update={"cohort": cohort}))
@@ -126,9 +133,15 @@ class Stats(Queries):
     async def _ask(self, study: Study, plan: Plan, query: Query) -> StatsResult:
         version = version_for((await self._session.client.status())["protocol"])
         analysis = Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
-        call = ask(parse_digest(study["id"], "study"), analysis)
+        call = await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
         id_ = (await self._session.submit(studies.CONTRACT, "ask", call)).id
         if query.kind not in study["kinds"]:
+            # The account that owns the folder decides by asking. A user of the API needs an approver.
+            if ACTOR.get() is None and self._session.settings.org in study["sites"]:
+                try:
+                    accepted(await self._session.client.approve_query(bytes.fromhex(id_)))
+                except (DaemonRefused, NotAccepted) as error:
+                    self._session.say(str(error))
             self._session.say(
                 f"The study does not permit {query.kind} automatically. Each data owner must "
                 f"run: lepton stats approve {short(id_)}"
@@ -162,7 +175,10 @@ class Stats(Queries):
     async def _wait(self, id_: str) -> QuerySummary:
         clock = asyncio.get_running_loop().time
         progress, since, announced = None, clock(), ""
+        deadline = since + self._wait_s
         while (summary := await self._session.client.query(topics.QUERY, query=id_))["state"] in OPEN:
+            if clock() >= deadline:
+                raise QueryPending(id_)
             if (current := (summary["round"], summary["state"], summary["awaited"])) != progress:
                 progress, since = current, clock()
             elif clock() - since >= NOTICE_AFTER_S:

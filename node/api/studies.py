@@ -108,7 +108,7 @@ class Studies:
         """
         from node.authoring.files.studyfile import read_study_file
 
-        terms = await self._terms(read_study_file(Path(file)), None)
+        terms = await self._terms(await run_in_thread(partial(read_study_file, Path(file))), None)
         return await self._session.submit(studies.CONTRACT, "propose", terms)
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
@@ -243,13 +243,16 @@ class Studies:
         from node.tables.read_as import parse_read_as
 
         session, details = self._session, await self.get(study)
-        base = await self._renewed(details) if file is None else read_study_file(Path(file))
+        base = await (self._renewed(details) if file is None else run_in_thread(partial(read_study_file, Path(file))))
         if strangers := [org for org in without if org not in base.owners]:
             raise InvalidArgument(f"{strangers[0]} is not a data owner; the owners are {', '.join(base.owners)}")
         owners = tuple(org for org in base.owners if org not in without)
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
-        plan = amend(base.plan, k=k, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
+        amend_columns = partial(
+            amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids
+        )
+        plan = await run_in_thread(partial(amend_columns, base.plan, k=k))
         notes: Sequence[str] = ()
         if data is not None:
             async with find_data(session, data) as path:

@@ -59,5 +59,5 @@ def is_awaited(query: JobView, org: OrgId) -> bool:
 
 
 def needs_person(study: StudyView, query: JobView, org: OrgId) -> bool:
-    """Whether the query waits for this member's operator. An owner that is the analyst has decided by asking."""
-    return is_awaited(query, org) and is_unlisted(study, query) and org != query.proposer
+    """Whether the query waits for this member's operator. Its own does too: the person who asked may not approve."""
+    return is_awaited(query, org) and is_unlisted(study, query)
