@@ -249,10 +249,10 @@ class Studies:
         owners = tuple(org for org in base.owners if org not in without)
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
-        amend_columns = partial(
+        amend_plan = partial(
             amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids
         )
-        plan = await run_in_thread(partial(amend_columns, base.plan, k=k))
+        plan = await run_in_thread(partial(amend_plan, base.plan, k=k))
         notes: Sequence[str] = ()
         if data is not None:
             async with find_data(session, data) as path:
