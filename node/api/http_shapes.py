@@ -101,6 +101,7 @@ class Program(TypedDict):
 
     digest: str
     source: str
+    allowed: bool
 
 
 class Outcome(TypedDict):
