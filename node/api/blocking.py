@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from node.api.errors import InvalidArgument
 from node.api.event_loop import in_calling_thread, shared_loop
 from node.api.member import Member
 from node.api.session import Question, always_confirm, warn
@@ -23,11 +24,16 @@ def connect(
     confirm: Callable[[Question], None] = always_confirm,
     say: Callable[[str], None] = warn,
     passphrase: Callable[[], str] | None = None,
+    token: str | None = None,
+    ca_file: Path | str | None = None,
 ) -> Any:
     """Return a `Member` whose methods block instead of being coroutines. It also works in a notebook.
 
     The arguments, methods, results and errors are those of `Member`. Callbacks run in the calling thread, and Ctrl-C
     cancels a call. The connection closes at the end of a `with` block, with `close()`, or when Python exits.
+
+    If `folder` is an address such as `https://lepton.north.example`, it is a `RemoteMember`, which takes `token` and
+    `ca_file`. See docs/remote.md.
 
     Raises:
         SettingsError: `folder` is not a member's folder.
@@ -39,15 +45,19 @@ def connect(
         for job, status in member.jobs.watch(proposed.id):
             print(job["state"], status["loss"])
     """
-    # A notebook may change its working directory later.
-    root = Path(folder).expanduser().absolute()
-    read_settings(root)
-    member = Member(
-        root,
-        confirm=in_calling_thread(confirm),
-        say=in_calling_thread(say),
-        passphrase=None if passphrase is None else in_calling_thread(passphrase),
-    )
+    confirm, say = in_calling_thread(confirm), in_calling_thread(say)
+    if isinstance(folder, str) and "://" in folder:
+        # Imported lazily: loads the HTTP client.
+        from node.api.remote import RemoteMember
+
+        member: Member = RemoteMember(folder, token=token, ca_file=ca_file, confirm=confirm, say=say)
+    elif token is not None or ca_file is not None:
+        raise InvalidArgument("`token` and `ca_file` apply only to an address that begins with https://")
+    else:
+        # A notebook may change its working directory later.
+        root = Path(folder).expanduser().absolute()
+        read_settings(root)
+        member = Member(root, confirm=confirm, say=say, passphrase=passphrase and in_calling_thread(passphrase))
     shared_loop().close_at_exit(member)
     return blocking(member)
 

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
+from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.output_links import require_no_output_link
 from node.learning.script.layout import Layout
 from node.learning.spec.job import JobSpec
@@ -22,6 +23,14 @@ def read_model_file(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error
+
+
+def copy_model(path: Path, out: Path) -> None:
+    """Copy a model file. Raises `InvalidArgument`, `OSError`."""
+    if out.suffix != ".safetensors":
+        raise InvalidArgument(f"--out must be a .safetensors file, got {out}; for other formats: lepton model export")
+    with atomic_write(out, mode=PRIVATE) as file:
+        file.write(read_model_file(path))
 
 
 def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) -> bytes | None:

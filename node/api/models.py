@@ -15,7 +15,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data, is_data_set
 from node.api.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
 from node.api.model_exports import export_file, export_format, export_state_dict, require_onnx
-from node.api.model_files import excluded_tensors, local_tensors, read_model_file
+from node.api.model_files import copy_model, excluded_tensors, local_tensors, read_model_file
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
@@ -139,6 +139,10 @@ class Models:
     async def file(self, model: str) -> Path:
         """Return the path of a model's file in the member's folder."""
         return (await self._file_of(model))[0]
+
+    async def download(self, model: str, out: Path | str) -> None:
+        """Save a copy of a model's file, with its preprocessing, to a .safetensors file."""
+        await run_in_thread(partial(copy_model, (await self._file_of(model))[0], Path(out)))
 
     async def predict(
         self,
@@ -419,7 +423,7 @@ class Models:
         return await self._session.client.job(await self._session.find("job", model.partition("/")[0]))
 
     async def _file_of(self, model: Path | str) -> tuple[Path, ModelVersion | None]:
-        if _is_file(model):
+        if is_model_file(model):
             return Path(model), None
         model = str(model)
         _, version = await self._find(model)
@@ -467,7 +471,7 @@ async def reading_hints(
     # Imported lazily: loads pyarrow.
     from node.api.approved_codes import with_approved_codes
 
-    job = None if _is_file(model) else await session.find("job", str(model).partition("/")[0])
+    job = None if is_model_file(model) else await session.find("job", str(model).partition("/")[0])
     recipe = read_preprocessing(open_model(content)[0]).recipe
     return await run_in_thread(
         lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
@@ -482,5 +486,6 @@ def _in_memory(path: Path) -> "TableSource":
     return replace(file_source(path), open=lambda: io.BytesIO(content))
 
 
-def _is_file(model: Path | str) -> bool:
+def is_model_file(model: Path | str) -> bool:
+    """Whether `model` is a path, and not the name of a job's model."""
     return isinstance(model, Path) or model.endswith(".safetensors")

@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,6 +30,9 @@ INTEGER_MAX = (1 << 63) - 1
 json_printed: ContextVar[bool] = ContextVar("answered", default=False)
 """Whether the command has printed its JSON document. A later error goes only to standard error."""
 
+suggested: ContextVar[Callable[[str], str]] = ContextVar("suggested", default=str)
+"""Adapts the commands that a message suggests to the way in which this one was run."""
+
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
 
@@ -43,11 +46,14 @@ class MemberFolder:
     """The member that a command works on."""
 
     dir: Path
+    """With `remote`, a folder that does not exist."""
+    remote: str = ""
+    """The address of its server, if it is on another machine."""
 
 
 def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
-    typer.echo(f"note: {sanitize(message, keep_newlines=False)}", err=True)
+    typer.echo(f"note: {sanitize(suggested.get()(message), keep_newlines=False)}", err=True)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:
@@ -67,7 +73,7 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
 
 def print_text(text: str) -> None:
     """Print a message verbatim and unwrapped, so that the ids and commands in it can be copied."""
-    console.print(sanitize(text), soft_wrap=True)
+    console.print(sanitize(suggested.get()(text)), soft_wrap=True)
 
 
 def print_json(value: Any) -> None:
@@ -80,7 +86,7 @@ def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[obje
     """Print a table, replacing control characters in its text."""
     # Other members choose names and values: they must not be interpreted as terminal control codes.
     table = Table(title=sanitize(title), title_justify="left", show_header=any(columns))
-    texts = [["" if cell is None else sanitize(str(cell)) for cell in row] for row in rows]
+    texts = [["" if cell is None else sanitize(suggested.get()(str(cell))) for cell in row] for row in rows]
     for index, column in enumerate(columns):
         # Users copy the first column into the next command, so it stays on one line; the others are wrapped.
         no_wrap = index == 0 and max((len(row[0]) for row in texts), default=0) <= UNWRAPPED_WIDTH_MAX

@@ -65,7 +65,7 @@ def call_member(
 
     async def connect_and_call() -> T:
         confirm = partial(require_confirmation, yes=yes, json=json)
-        async with Member(member.dir, confirm=confirm, say=print_note, passphrase=prompt_passphrase) as client:
+        async with _client(member, confirm) as client:
             return await call(client)
 
     try:
@@ -74,6 +74,15 @@ def call_member(
         if json:
             report(error.outcome, as_json=True)
         raise
+
+
+def _client(member: MemberFolder, confirm: Callable[[Question], None]) -> Member:
+    if not member.remote:
+        return Member(member.dir, confirm=confirm, say=print_note, passphrase=prompt_passphrase)
+    # Imported lazily: loads the HTTP client.
+    from node.api.remote import RemoteMember
+
+    return RemoteMember(member.remote, confirm=confirm, say=print_note)
 
 
 def publish(

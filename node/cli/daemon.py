@@ -2,6 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from importlib import import_module
+from types import ModuleType
 from typing import Any, TypeVar
 
 from node.app.folder.settings import Folder, read_settings
@@ -20,6 +22,11 @@ def call_daemon(member: MemberFolder, call: Callable[[OperatorClient], Awaitable
             return await call(client)
 
     return asyncio.run(connect_and_call())
+
+
+def remote_status() -> ModuleType:
+    """The remote versions of these commands. Like the commands themselves, they are imported by name when needed."""
+    return import_module("node.cli.remote_status")
 
 
 def print_pending_hint(member: MemberFolder) -> None:

@@ -4,7 +4,7 @@ import typer
 
 from node.app.jobs.progress import reason_of, round_count
 from node.cli.basics import Json, print_json, print_table
-from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint
+from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint, remote_status
 from node.cli.jobstatus import job_state
 
 
@@ -13,7 +13,10 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton job list
     """
-    jobs = call_daemon(context.obj, lambda client: client.jobs())
+    if context.obj.remote:
+        jobs = remote_status().list_of(context.obj, "jobs")
+    else:
+        jobs = call_daemon(context.obj, lambda client: client.jobs())
     if json:
         print_json(jobs)
         return

@@ -65,7 +65,9 @@ def job_state(job: JobSummary) -> str:
 
 def local_error(job: JobSummary, status: Status) -> str:
     """Why this member cannot train in the job; empty if it can."""
-    return status["failing_jobs"].get(job["id"]) or (status["worked_on"] == job["id"] and status["trouble"]) or ""
+    # A remote user's status has neither.
+    failing_jobs, worked_on = status.get("failing_jobs", {}), status.get("worked_on")
+    return failing_jobs.get(job["id"]) or (worked_on == job["id"] and status["trouble"]) or ""
 
 
 def failing(job: JobSummary) -> str:

@@ -9,7 +9,7 @@ from rich.table import Table
 from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
-from node.cli.basics import CommandError, Json, console, print_json, progress_lines, sanitize
+from node.cli.basics import CommandError, Json, console, print_json, print_text, progress_lines, sanitize, suggested
 from node.cli.boosting import RoundLines, activity, outcome_lines, progress_cells
 from node.cli.common import call_member
 from node.cli.job import JobId
@@ -41,10 +41,12 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
         return
     lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
     lines.append(f"Training finished. Model SHA-256: {ended['model']}")
-    if ended["model_path"] is not None:
+    if ended["model_path"] is not None and not context.obj.remote:
         lines.append(f"Saved to {ended['model_path']}")
         lines.append(f"To use it, run: {_command_for_model(ended)}")
-    console.print("\n".join(lines), soft_wrap=True, markup=False)
+    elif context.obj.remote:
+        lines.append(f"To save it, run: lepton model download {ended['id'][:16]} --out model.safetensors")
+    print_text("\n".join(lines))
 
 
 def _command_for_model(job: Job) -> str:
@@ -70,7 +72,7 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
             # Print these at once, so that a user with a bad column can leave before the first round.
             for message in notices.new(current, status):
                 # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
-                print(sanitize(message, keep_newlines=False), file=sys.stderr)
+                print(sanitize(suggested.get()(message), keep_newlines=False), file=sys.stderr)
             if boosting := current.get("boosting"):
                 lines = rounds.new(current, boosting)
                 line = "; ".join(filter(None, (_state(current), activity(current, boosting))))

@@ -21,12 +21,17 @@ MARKUP: Final = "markdown"
 
 HELP_OPTIONS: Final = ["-h", "--help"]
 
+WORDS: Final = "lepton.words"
+"""The key in the context's `meta` of the command's name and its arguments."""
+
 _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
     "Get started": {
         "spawn": ("spawn", "Run a federated learning demo on this machine."),
         "init": ("member", "Create a member's folder with new keys and settings."),
         "network": (None, "Found or join a network, and vote on its membership."),
         "run": ("member", "Run this member's daemon until Ctrl-C or SIGTERM."),
+        "login": ("login", "Store a token for working with a member from this machine."),
+        "logout": ("login", "Delete a stored token from this machine."),
     },
     "Train and compute": {
         "job": (None, "Propose, approve and monitor federated training jobs."),
@@ -100,6 +105,7 @@ class RootGroup(_LazyGroup):
         """Reject a link in an output folder in any argument, so that no command has to remember to."""
         for word in map(str, args):
             require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
+        ctx.meta[WORDS] = tuple(args)
         return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:

@@ -4,16 +4,19 @@ import errno
 import os
 import resource
 import sys
+from functools import partial
 from pathlib import Path
-from typing import Annotated, NoReturn
+from typing import Annotated, NoReturn, cast
 
 import typer
 
 import node
 from node.base.errors import EXPLAINED
-from node.cli.basics import MemberFolder, json_printed, print_json, sanitize
-from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, RootGroup
+from node.base.no_folder import NO_FOLDER
+from node.cli.basics import CommandError, MemberFolder, json_printed, print_json, sanitize, suggested
+from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
+from node.cli.remote_commands import for_remote_user, needs_server
 
 lepton = typer.Typer(
     name="lepton",
@@ -63,14 +66,42 @@ def options(
             readable=False,
         ),
     ] = Path("lepton"),
+    remote: Annotated[
+        str,
+        typer.Option(
+            envvar="LEPTON_REMOTE",
+            metavar="URL",
+            help="Work with the member at this address instead of a folder, after `lepton login`.",
+        ),
+    ] = "",
     version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
     """Resolve the global options before any command runs."""
-    source = context.get_parameter_source("dir")
-    is_named = source is not None and source.name != "DEFAULT"
+    folder_from, remote_from = (getattr(context.get_parameter_source(name), "name", "") for name in ("dir", "remote"))
+    if remote_from == "COMMANDLINE" and not remote:
+        raise CommandError("--remote needs an address, such as https://lepton.north.example")
+    if remote and folder_from == remote_from:
+        raise CommandError("specify either --dir (LEPTON_DIR) or --remote (LEPTON_REMOTE)")
+    if remote and folder_from != "COMMANDLINE":
+        context.obj = _remote_member(context, remote, is_option=remote_from == "COMMANDLINE")
+        return
+    suggested.set(str)
+    is_named = folder_from not in ("", "DEFAULT")
     context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=context.invoked_subcommand == "init"))
+
+
+def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:
+    """Raises `CommandError` unless the command works remotely."""
+    words, root = context.meta[WORDS], cast(RootGroup, context.command)
+    if command := needs_server(words, getattr(root.get_command(context, words[0]), "commands", ()), HELP_OPTIONS):
+        undo = "omit --remote" if is_option else "unset LEPTON_REMOTE"
+        raise CommandError(
+            f"`lepton {command}` needs the server: run it there. To run it on a member on this machine, {undo}"
+        )
+    suggested.set(partial(for_remote_user, option=url if is_option else ""))
+    return MemberFolder(NO_FOLDER, url)
 
 
 def main() -> None:
@@ -82,7 +113,7 @@ def main() -> None:
     except EXPLAINED as error:
         # The message may quote a file or another member, so it is sanitized.
         advice = explain_permission_error(error)
-        _fail(sanitize(_describe(error) + ("" if advice is None else f"; {advice}")))
+        _fail(sanitize(suggested.get()(_describe(error)) + ("" if advice is None else f"; {advice}")))
     except ImportError as error:
         if (message := explain_import(error)) is None:
             raise

@@ -13,7 +13,17 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
-from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize, write_out
+from node.cli.basics import (
+    CommandError,
+    Json,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    write_out,
+)
 from node.cli.boosting import constraint_rows
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
@@ -267,6 +277,22 @@ def _without_source(preprocessing: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 @commands.command()
+def download(
+    context: typer.Context,
+    version: VersionArgument,
+    out: Annotated[Path, typer.Option("--out", "-o", help="The .safetensors file to write.")],
+) -> None:
+    """Save a copy of a job's model file, with its preprocessing.
+
+    The other commands take it with --model, on any machine.
+
+    Example: lepton model download 3f9a --out model.safetensors
+    """
+    call_member(context.obj, lambda member: member.models.download(version, out))
+    print_text(f"Saved the model to {out}")
+
+
+@commands.command()
 def export(
     context: typer.Context,
     out: Annotated[
@@ -309,7 +335,7 @@ def export(
     if out.suffix.lower() == XGBOOST_SUFFIX:
         source = version or f"--model {shlex.quote(str(model))}"
         command = f"lepton model features {source} --data FILE --out features.parquet"
-        console.print(f"To convert raw rows to its input, run: {command}", soft_wrap=True, markup=False)
+        print_text(f"To convert raw rows to its input, run: {command}")
 
 
 @commands.command()

@@ -99,10 +99,13 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
 
     Example: lepton program show 3f9a
     """
-    program = call_member(context.obj, lambda member: member.programs.get(which))
-    programs = Member(context.obj.dir).programs
-    is_allowed = programs.is_allowed(program)
-    previous = next((path for path in programs.allowed() if path.stem != program.digest), None)
+
+    async def get(member: Member) -> tuple[Program, bool, list[Path]]:
+        program = await member.programs.get(which)
+        return program, member.programs.is_allowed(program), [] if context.obj.remote else member.programs.allowed()
+
+    program, is_allowed, allowed = call_member(context.obj, get)
+    previous = next((path for path in allowed if path.stem != program.digest), None)
     if json:
         print_json(
             {
@@ -138,7 +141,7 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
             ("SHA-256", program.digest),
             ("kind", kind),
             ("allowed", "yes" if is_allowed else "no"),
-            *_contents(program),
+            *_contents(program, is_remote=bool(context.obj.remote)),
             ("reads", ", ".join([reads, *program.files])),
             ("shares", shares),
             ("sandbox", _sandbox(context, program)),
@@ -154,7 +157,7 @@ def allow(context: typer.Context, which: ProgramSource) -> None:
     """
     program = call_member(context.obj, lambda member: member.programs.allow(which))
     console.print(f"Allowed program {program.digest}")
-    if problem := _unmet_requirements(program):
+    if not context.obj.remote and (problem := _unmet_requirements(program)):
         print_notes([problem])
 
 
@@ -190,9 +193,10 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
     print_table("programs", ["program", "status"], rows)
 
 
-def _contents(program: Program) -> list[tuple[str, str]]:
+def _contents(program: Program, *, is_remote: bool) -> list[tuple[str, str]]:
     """Table rows for the program's files, requirements and downloads, where it has any."""
-    requirements = _unmet_requirements(program) or ", ".join(map(str, requirements_of(program.source)))
+    unmet = "" if is_remote else _unmet_requirements(program)
+    requirements = unmet or ", ".join(map(str, requirements_of(program.source)))
     rows = [
         ("files", ", ".join(files_in(program.source)) if is_bundle(program.source) else ""),
         ("requires", requirements),
@@ -213,5 +217,7 @@ def _sandbox(context: typer.Context, program: Program) -> str:
     """Describe the sandbox that the program would run in."""
     if is_builtin(program) or TASK_PROGRAMS.name_of(program.digest):
         return "none (built-in program)"
+    if context.obj.remote:
+        return "as configured on the server; an admin sees it there with this command"
     folder = Folder(context.obj.dir)
     return describe_sandbox(unconfined=folder.settings.exists() and read_settings(folder.root).learning.unconfined)

@@ -3,7 +3,7 @@
 import typer
 
 from node.cli.basics import Json, print_json, print_table
-from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint
+from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint, remote_status
 from node.operator import topics
 
 
@@ -12,7 +12,10 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton study list
     """
-    studies = call_daemon(context.obj, lambda client: client.query(topics.STUDIES))
+    if context.obj.remote:
+        studies = remote_status().list_of(context.obj, "studies")
+    else:
+        studies = call_daemon(context.obj, lambda client: client.query(topics.STUDIES))
     if json:
         print_json(studies)
         return

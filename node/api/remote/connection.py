@@ -1,0 +1,234 @@
+"""Calls the HTTP API: requests, polling, confirmations, and errors that say what to do. Replies are untrusted."""
+
+import asyncio
+import io
+import json
+import ssl
+from collections.abc import AsyncIterator, Callable, Mapping
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import httpx2
+from pydantic import TypeAdapter
+from typing_extensions import TypedDict
+
+from node.api import http_shapes as shapes
+from node.api.errors import InvalidArgument
+from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
+from node.api.remote.errors import RemoteError, Unauthorized, exception_of
+from node.api.remote.logins import Login
+from node.api.session import Question, run_in_thread
+from node.base.text import is_text
+from node.operator import DaemonUnreachable
+
+REPLY_BYTES_MAX: Final = 64 << 20
+CHUNK_BYTES: Final = 1 << 20
+POLL_WAIT_S: Final = 10
+"""How long the server holds a poll for a query. Its notices arrive no sooner."""
+POLL_PAUSE_S: Final = 0.05
+RETRY_PAUSES_S: Final = (0.2, 1.0, 3.0)
+"""Only polls are repeated: any other request may have taken effect."""
+QUESTIONS_MAX: Final = 8
+_TIMEOUT: Final = httpx2.Timeout(WAIT_S_MAX + 80, connect=15)
+_POLLS: Final = ("stats.result", "calls.wait")
+
+
+class _Reply(TypedDict, total=False):
+    result: Any
+    notices: list[str]
+    poll: shapes.Poll
+    error: shapes.Error
+
+
+class Connection:
+    """One user's calls to one server. Methods raise what the member's own client would, or `RemoteError`."""
+
+    def __init__(self, login: Login, confirm: Callable[[Question], None], say: Callable[[str], None]) -> None:
+        self.login, self._confirm, self._say = login, confirm, say
+
+    async def close(self) -> None:
+        """Close the connections. A later call opens another."""
+        if (client := self.__dict__.pop("_client", None)) is not None:
+            await client.aclose()
+
+    async def call(self, method: str, **arguments: Any) -> Any:
+        """Return a method's result, checked against its type in `METHODS`."""
+        if METHODS[method].result is bytes:
+            await self.download(method, arguments, content := io.BytesIO(), REPLY_BYTES_MAX)
+            return content.getvalue()
+        result = (await self._complete(method, arguments, None)).get("result")
+        self.parse(METHODS[method].result, result)
+        return result
+
+    async def download(self, method: str, arguments: Mapping[str, Any], file: BinaryIO, bytes_max: int) -> None:
+        """Write the reply of a method that returns a file."""
+        await self._complete(method, arguments, (file, bytes_max))
+
+    async def upload(self, content: Path | bytes) -> str:
+        """Upload a file, and return the value that stands for it in one call."""
+        with io.BytesIO(content) if isinstance(content, bytes) else content.open("rb") as file:
+            size = file.seek(0, io.SEEK_END)
+            file.seek(0)
+            headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
+            reply = await self._post(f"{PREFIX}/uploads/file", None, content=_chunks(file), headers=headers)
+        return str(self.parse(str, self._without_error(reply).get("result")))
+
+    def parse(self, shape: Any, value: Any) -> Any:
+        """Convert a part of a reply to this type."""
+        try:
+            return _adapter(shape).validate_python(value)
+        except ValueError as error:
+            raise self._not_understood() from error
+
+    @cached_property
+    def _client(self) -> httpx2.AsyncClient:
+        ca_file = self.login.ca_file
+        try:
+            verify = ssl.create_default_context(cafile=ca_file) if ca_file else httpx2.create_ssl_context()
+        except OSError as error:
+            raise InvalidArgument(f"cannot read certificates in PEM format from {ca_file}: {error.strerror}") from error
+        return httpx2.AsyncClient(
+            # A compressed reply could expand beyond any limit.
+            headers={"Authorization": f"Bearer {self.login.token}", "Accept-Encoding": "identity"},
+            verify=verify,
+            timeout=_TIMEOUT,
+            follow_redirects=False,
+            # A proxy from the environment would see a token that is sent over plain HTTP.
+            trust_env=self.login.url.startswith("https:"),
+        )
+
+    async def _complete(self, method: str, arguments: Mapping[str, Any], sink: tuple[BinaryIO, int] | None) -> _Reply:
+        if "wait_s" in METHODS[method].optional:
+            # The query's id then arrives at once, and an interruption can name it.
+            arguments = {**arguments, "wait_s": 0}
+        for _ in range(QUESTIONS_MAX):
+            reply = await self._post(path_of(method), sink, json=arguments)
+            while "poll" in reply:
+                reply = await self._poll(reply["poll"], sink)
+            if "error" not in reply or "question" not in (error := reply["error"]):
+                return self._without_error(reply)
+            self._confirm(self.parse(Question, error["question"]))
+            arguments = {**arguments, "confirmed": error.get("digest")}
+        raise RemoteError("the question changed after every confirmation, so nothing was done; try again later")
+
+    async def _poll(self, poll: shapes.Poll, sink: tuple[BinaryIO, int] | None) -> _Reply:
+        if poll["method"] not in _POLLS:
+            raise self._not_understood()
+        query = poll["arguments"].get("query", "")[:8]
+        arguments = {**poll["arguments"], **({"wait_s": POLL_WAIT_S} if query else {})}
+        later = f"The query continues. To get its result, run: lepton stats show {query}"
+        try:
+            for pause_s in (POLL_PAUSE_S, *RETRY_PAUSES_S):
+                await asyncio.sleep(pause_s)
+                try:
+                    return await self._post(path_of(poll["method"]), sink, json=arguments)
+                except DaemonUnreachable as error:
+                    failure = error
+        except asyncio.CancelledError:
+            self._say(f"{later}. To end it, run: lepton stats cancel {query}" if query else "The server continues.")
+            raise
+        advice = later if query else "The server continues, so check the result before you try again"
+        raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
+
+    async def _post(self, path: str, sink: tuple[BinaryIO, int] | None, **request: Any) -> _Reply:
+        """Send one request. A successful reply goes to `sink`, if there is one."""
+        body = io.BytesIO()
+        try:
+            async with self._client.stream("POST", self.login.url + path, **request) as response:
+                if sink is not None and response.status_code == httpx2.codes.OK:
+                    # A proxy's sign-in page has this status too.
+                    if "attachment" not in response.headers.get("Content-Disposition", ""):
+                        raise self._not_lepton(response)
+                    await self._receive(response, *sink)
+                    return {}
+                await self._receive(response, body, REPLY_BYTES_MAX)
+        except (httpx2.TransportError, httpx2.InvalidURL) as error:
+            raise self._unreachable(error) from error
+        try:
+            reply: _Reply = _adapter(_Reply).validate_python(json.loads(body.getvalue()))
+        except (ValueError, RecursionError):
+            reply = {}
+        if response.is_redirect or not reply.keys() & ({"result", "poll"} if response.is_success else {"error"}):
+            raise self._not_lepton(response)
+        for notice in reply.get("notices", ()):
+            self._say(_printable(notice))
+        return reply
+
+    async def _receive(self, response: httpx2.Response, file: BinaryIO, bytes_max: int) -> None:
+        file.seek(0)
+        file.truncate()
+        async for chunk in response.aiter_raw():
+            if file.tell() + len(chunk) > bytes_max:
+                raise RemoteError(f"the reply from {self.login.url} exceeds the limit of {bytes_max >> 20} MiB")
+            file.write(chunk)
+
+    def _without_error(self, reply: _Reply) -> _Reply:
+        if "error" not in reply:
+            return reply
+        error, url = reply["error"], self.login.url
+        error["message"] = _printable(error["message"])
+        if error["type"] == "Unauthorized":
+            raise Unauthorized(
+                f"{url} refused the token: it is wrong, expired or revoked. Ask an admin for a new one, and run "
+                f"`lepton login {url}`; if LEPTON_TOKEN is set, it is used instead"
+            )
+        if error["type"] == "NotFound":
+            raise RemoteError(f"{error['message']} The server may have an older version of Lepton than this client.")
+        try:
+            exception = exception_of(error)
+        except ValueError as cause:
+            raise self._not_understood() from cause
+        raise exception
+
+    def _not_understood(self) -> RemoteError:
+        return RemoteError(f"cannot understand the reply from {self.login.url}; use the server's version of Lepton")
+
+    def _not_lepton(self, response: httpx2.Response) -> DaemonUnreachable | RemoteError:
+        code = response.status_code
+        reply = f"{self.login.url} replied with HTTP status {code}"
+        if response.is_redirect:
+            target = _printable(response.headers.get("Location", "")[:200].partition("?")[0])
+            return RemoteError(
+                f"{reply}, a redirect to {target!r}. A token never follows a redirect: use the final address, or ask "
+                f"an admin to exempt {PREFIX} from the proxy's sign-in"
+            )
+        if code in (502, 503, 504):
+            return DaemonUnreachable(f"{reply}: its proxy cannot reach Lepton. Try again, or tell its admin")
+        if code == httpx2.codes.REQUEST_ENTITY_TOO_LARGE:
+            return RemoteError(f"{reply}: the upload is too large for its proxy. Ask an admin to raise the limit")
+        return RemoteError(
+            f"{reply}, but not as Lepton's API does. Check the address, including its path. The reply may be from a "
+            "proxy, or from an older version of Lepton, which has no API"
+        )
+
+    def _unreachable(self, error: Exception) -> DaemonUnreachable | RemoteError:
+        url, reason = self.login.url, _printable(str(error)) or type(error).__name__
+        cause: BaseException | None = error
+        while cause is not None and not isinstance(cause, ssl.SSLCertVerificationError):
+            cause = cause.__cause__ or cause.__context__
+        if cause is not None:
+            return RemoteError(
+                f"cannot verify the certificate of {url}: {reason}. For a private certificate authority, run "
+                f"`lepton login {url} --ca-file FILE`, or set LEPTON_CA_FILE"
+            )
+        if isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout | httpx2.ProxyError | httpx2.InvalidURL):
+            return DaemonUnreachable(f"cannot connect to {url}: {reason}. Check the address and your network")
+        return DaemonUnreachable(
+            f"lost the connection to {url}: {reason}. The request may have taken effect, so check before you repeat it"
+        )
+
+
+@cache
+def _adapter(shape: Any) -> TypeAdapter[Any]:
+    return TypeAdapter(shape)
+
+
+async def _chunks(file: BinaryIO) -> AsyncIterator[bytes]:
+    while chunk := await run_in_thread(lambda: file.read(CHUNK_BYTES)):
+        yield chunk
+
+
+def _printable(text: str) -> str:
+    """Python prints warnings and exceptions as they are, so they must not have terminal control codes."""
+    return "".join(char if is_text(char, 1, lines=True) else "\N{REPLACEMENT CHARACTER}" for char in text[:100_000])

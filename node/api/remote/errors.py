@@ -1,0 +1,66 @@
+"""The errors that only a remote client has, and the exception for each error in a reply.
+
+A server that cannot be reached raises `DaemonUnreachable`, as a stopped daemon does.
+"""
+
+from importlib import import_module
+from typing import Final
+
+from node.api import http_shapes as shapes
+from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
+from node.base.errors import ExplainedError
+from node.operator import OperatorError, Outcome
+
+_MODULES: Final = {
+    **dict.fromkeys(("DaemonRefused", "DaemonUnreachable", "OperatorError"), "node.operator"),
+    **dict.fromkeys(("Forbidden", "Unauthorized"), __name__),
+    "AnalyticsError": "node.analytics.errors",
+    "InvalidArgument": "node.api.errors",
+    "JobFileError": "node.authoring.files.jobfile",
+    "LearnerError": "node.ml.ports",
+    "ModelCardError": "node.documents.modelcard",
+    "ProgramRefused": "node.app.tasks.allowlist",
+    "StudyFileError": "node.authoring.files.studyfile",
+    "Unprovable": "node.ledger.errors",
+}
+"""Where the exceptions that take only a message are defined. Some are slow to import."""
+
+
+class RemoteError(OperatorError):
+    """The server failed or refused a request, or its reply is not that of Lepton's API."""
+
+
+class Unauthorized(RemoteError):
+    """The token is missing, wrong, expired or revoked."""
+
+
+class Forbidden(RemoteError):
+    """The user's roles or assignments do not permit the call."""
+
+
+class NeedsServer(InvalidArgument):
+    """The HTTP API does not have this method or argument."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"{what} is not available remotely; it must be used on the member's server")
+
+
+def outcome_of(reply: shapes.Outcome) -> Outcome:
+    """The transaction in a reply. Raises `ValueError`."""
+    verdict = (reply["final"], reply["height"], reply["accepted"], reply["code"], reply["reason"])
+    return Outcome(bytes.fromhex(reply["id"]), *verdict, tuple(reply["notes"]))
+
+
+def exception_of(error: shapes.Error) -> ExplainedError:
+    """The exception that the server's own client raised. Raises `ValueError`."""
+    kind, message = error["type"], error["message"]
+    if kind == "NotAccepted" and "outcome" in error:
+        return NotAccepted(outcome_of(error["outcome"]))
+    if kind == "QueryBlocked":
+        blocked = QueryBlocked(error.get("query", ""), error.get("rule", ""), "")
+        blocked.args = (message,)
+        return blocked
+    if kind == "QueryFailed":
+        return QueryFailed(error.get("query", ""), message)
+    exception: type[ExplainedError] = getattr(import_module(_MODULES[kind]), kind) if kind in _MODULES else RemoteError
+    return exception(message)

@@ -1,0 +1,86 @@
+"""Studies and queries on a server. Study files and tables are read on this machine, and rows never leave it."""
+
+import builtins
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from node.api.errors import InvalidArgument
+from node.api.remote.forwarding import RemoteSession, remote
+from node.api.session import Question, run_in_thread
+from node.api.shapes import QuerySummary, StudySummary
+from node.api.stats import Stats
+from node.api.studies import Studies
+from node.api.study_choice import plan_of
+from node.operator import Outcome
+
+_COLUMN_CHANGES = ("k", "levels", "numeric", "missing", "cuts", "time_grids")
+_COHORT_CHANGES = ("cohort", "where", "complete", "exposures")
+
+
+@remote("stats", inherits=("on_file",))
+class RemoteStats(Stats):
+    """The queries of `Stats`, which the server asks. With `on_file`, they run on this machine."""
+
+
+@remote("studies", inherits=("draft",))
+class RemoteStudies(Studies):
+    """The methods of `Studies`. An approval takes `data_set`, which is on the server."""
+
+    _session: RemoteSession
+
+    async def waiting(self) -> tuple[builtins.list[StudySummary], builtins.list[QuerySummary]]:
+        waiting = await self._session.call("member.waiting")
+        return waiting["studies"], waiting["queries"]
+
+    async def propose(self, file: Path | str) -> Outcome:
+        outcome: Outcome = await self._session.call("studies.propose", text=_text_of(file))
+        return outcome
+
+    async def amend(
+        self,
+        study: str = "",
+        *,
+        file: Path | str | None = None,
+        data: Path | str | None = None,
+        read_as: Sequence[str] = (),
+        **changes: Any,
+    ) -> Outcome:
+        if data is not None:
+            return await self._amend_for(self._session.find_file(Path(data)), read_as, study, file, changes)
+        text = {} if file is None else {"text": _text_of(file)}
+        outcome: Outcome = await self._session.call("studies.amend", study=study, **text, **changes)
+        return outcome
+
+    async def _amend_for(
+        self, table: Path, read_as: Sequence[str], study: str, file: Path | str | None, options: dict[str, Any]
+    ) -> Outcome:
+        """Fit the plan to a table here, and send only the resulting study."""
+        # Imported lazily: they load pyarrow.
+        from node.analytics.data.amending import amend, fit_to_data
+        from node.authoring.files.plan_changes import changes
+        from node.authoring.files.studyfile import read_study_file, study_text
+        from node.tables import file_source
+        from node.tables.read_as import parse_read_as
+
+        details = await self.get(study)
+        base = await self._renewed(details) if file is None else read_study_file(Path(file))
+        plan = amend(base.plan, **{name: options.pop(name) for name in _COLUMN_CHANGES if name in options})
+        plan, notes = await run_in_thread(partial(fit_to_data, plan, file_source(table), parse_read_as(read_as)))
+        plan = amend(plan, **{name: options.pop(name) for name in _COHORT_CHANGES if name in options})
+        changed = [] if details["plan"] is None else changes(plan_of(details), plan)
+        if not changed and file is None:
+            raise InvalidArgument("; ".join([f"{table} adds nothing to the plan, so nothing was proposed", *notes]))
+        self._session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
+        text = study_text(base.model_copy(update={"plan": plan}))
+        outcome: Outcome = await self._session.call("studies.amend", study=details["id"], text=text, **options)
+        return replace(outcome, notes=(*notes, *outcome.notes))
+
+
+def _text_of(file: Path | str) -> str:
+    """The study without its comments, which may name rare values. Raises `StudyFileError`."""
+    from node.authoring.files.studyfile import read_study_file, study_text
+
+    return study_text(read_study_file(Path(file)))

@@ -1,0 +1,48 @@
+"""`lepton --remote URL status`, and the lists whose local commands must not import the client."""
+
+from typing import Any
+
+from node.api import Member
+from node.api.remote import RemoteMember
+from node.cli.basics import MemberFolder, print_json, print_table
+from node.cli.common import call_member
+
+
+def list_of(member: MemberFolder, topic: str) -> Any:
+    """The `jobs` or the `studies`."""
+    return call_member(member, lambda client: getattr(client, topic).list())
+
+
+def show_status(member: MemberFolder, *, as_json: bool) -> None:
+    """Print the member's status, the user, and what waits for the user's decision."""
+    status = call_member(member, lambda client: client.status())
+    if as_json:
+        print_json(status)
+        return
+    peers = (peer["org"] + ("" if peer["connected"] else " (not connected)") for peer in status["peers"])
+    rows = [
+        ("server", f"{member.remote}, version {status['version']}"),
+        ("height", f"{status['height']:,}" + (" (halted)" if status["halted"] else "")),
+        ("protocol", f"version {status['protocol']}"),
+        ("peers", ", ".join(peers)),
+        ("job", status["job"] and f"{status['job'][:16]}, training round {status['training_round']}"),
+        *call_member(member, _user_rows),
+    ]
+    print_table(f"{status['org']} in network {status['network']}", ["", ""], [row for row in rows if row[1]])
+
+
+async def _user_rows(client: Member) -> list[tuple[str, str]]:
+    assert isinstance(client, RemoteMember)
+    user = await client.whoami()
+    rows = [
+        ("user", f"{user['name']} ({', '.join(user['roles'])})"),
+        ("assigned to", ", ".join(id_[:8] for id_ in user["studies"])),
+    ]
+    if not {"member.waiting", "data.choices"} <= set(user["methods"]):
+        return rows
+    waiting = await client.waiting()
+    for kind, entries in (("study", waiting["studies"]), ("job", waiting["jobs"])):
+        rows += [(kind, f"{one['name']} waits for you: lepton {kind} show {one['id'][:8]}") for one in entries]
+    for query in waiting["queries"]:
+        rows.append(("query", f"{query['analyst']} waits for you: lepton stats approve {query['id'][:8]}"))
+    return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]
