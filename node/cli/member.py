@@ -94,11 +94,17 @@ def run(
     fork_if_init()
     # Imported here because it loads the whole daemon, which would slow down every other command.
     with permanent_imports():
-        from node.app.daemon.main import run_daemon
+        from node.app.daemon.main import MakeService, run_daemon
         from node.web import Dashboard
 
     root: Path = context.obj.dir
     settings = read_settings(root)
+    services: list[MakeService] = [Dashboard]
+    if settings.notifications.urls or settings.notifications.urls_file is not None:
+        # Imported here because it loads the Python client, which most daemons never need.
+        from node.web.notifications.notifier import Notifier
+
+        services.append(Notifier)
     run_daemon(
-        root, settings, lambda: member_passphrase(root, settings, prompt_passphrase), Dashboard, log_json=log_json
+        root, settings, lambda: member_passphrase(root, settings, prompt_passphrase), services, log_json=log_json
     )

@@ -81,6 +81,7 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     ]
     if paused := status.get("paused_because"):
         rows.append(("data use paused", paused))
+    rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"
         doing = f"training round {status['training_round']}, {status['phase']}{loss}"

@@ -4,7 +4,7 @@ Times are ISO 8601 strings in UTC, unless the key ends in `_ms`. Ids and keys ar
 additional fields. The other `*_shapes` modules have further types, and `node.api.shapes` re-exports the public types.
 """
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from node.operator.compute_shapes import Amount
 
@@ -109,6 +109,8 @@ class CapabilityStatus(TypedDict):
     """The withdrawals of consent that the ledger doesn't have yet, each with `what` and `since_ms`."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
+    notification_errors: NotRequired[list[str]]
+    """Why notifications cannot be sent, if `[notifications]` has any URLs."""
 
 
 class Status(CapabilityStatus):

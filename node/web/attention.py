@@ -1,10 +1,16 @@
 """Collects what needs the operator's attention: pending decisions and daemon errors."""
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
+from node.api import Member
 from node.api.shapes import Agreement, JobSummary, Membership, QuerySummary, Request, Status, StudySummary
 from node.api.study_text import query_text
+from node.app.folder.settings import Folder
+from node.engine.tasks import TaskStore
+from node.web.members import applicants
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +35,32 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))
     elif status["trouble"]:
         items.append(Need("This member cannot train. Its operator can see why.", {}))
+    if with_details:
+        errors = [*status.get("notification_errors", ())]
+        items += [Need("Notifications cannot be sent: {trouble}", {"trouble": error}) for error in errors]
     if error := status.get("compute_error"):
         items.append(Need("This member cannot run tasks: {trouble}", {"trouble": error if with_details else "…"}))
     return items
 
 
+async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
+    """What waits for a person at this member."""
+    # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
+    jobs, network = await member.jobs.list(), await member.network.members()
+    requests, agreements = await member.requests.list(), await member.agreements.list()
+    joining, (studies, queries) = await applicants(member, network), await member.studies.waiting()
+    held = await asyncio.to_thread(lambda: {entry.task.hex() for entry in TaskStore(Folder(folder).tasks).waiting()})
+    return [
+        *needs(org, jobs, network, requests, agreements, joining, studies, queries),
+        *(
+            Need("Results of task {task} wait for your review", {"task": id_[:8]}, "/resources#held")
+            for id_ in sorted(held)
+        ),
+    ]
+
+
 def needs(
-    status: Status,
+    org: str,
     jobs: Sequence[JobSummary],
     network: Membership,
     requests: Sequence[Request],
@@ -44,13 +69,11 @@ def needs(
     studies: Sequence[StudySummary] = (),
     queries: Sequence[QuerySummary] = (),
 ) -> list[Need]:
-    """The items that need attention, daemon errors first. The arguments are operator API responses.
+    """The decisions that wait for `org`. The arguments are operator API responses.
 
     `studies` and `queries` are those that wait for this member.
     """
-    org = status["org"]
-    items = warnings(status, with_details=True)
-    items += [
+    items = [
         Need("{by} proposed a training job: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
         for job in jobs
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]

@@ -6,8 +6,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership, Status
-from node.web.attention import needs, warnings
-from node.web.members import applicants
+from node.web.attention import decisions, warnings
 from node.web.messages import connection_failure
 from node.web.pages import PageData
 from node.web.rounds import read_timings
@@ -20,13 +19,10 @@ async def now(member: Member, request: Request) -> PageData:
     """The page `/`."""
     # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
-    requests, agreements = await member.requests.list(), await member.agreements.list()
     running = [job for job in jobs if job["state"] in ACTIVE]
-    if is_read_only(request):
-        attention = warnings(status, with_details=False)
-    else:
-        joining, (studies, queries) = await applicants(member, network), await member.studies.waiting()
-        attention = needs(status, jobs, network, requests, agreements, joining, studies, queries)
+    attention = warnings(status, with_details=not is_read_only(request))
+    if not is_read_only(request):
+        attention += await decisions(member, request.app.state.folder, status["org"])
     return PageData(
         "now.html",
         status["org"],

@@ -5,7 +5,7 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -43,11 +43,17 @@ COLLECT_AFTER = (20_000, 20, 20)
 found little, because nearly all objects are freed by reference counting."""
 
 
-MakeDashboard = Callable[[Folder, Settings, OperatorBackend], Capability]
+MakeService = Callable[[Folder, Settings, OperatorBackend], Capability]
+"""Creates a capability of a higher layer, such as the dashboard."""
 
 
 def run_daemon(
-    root: Path, settings: Settings, ask_passphrase: Callable[[], str], dashboard: MakeDashboard, *, log_json: bool
+    root: Path,
+    settings: Settings,
+    ask_passphrase: Callable[[], str],
+    services: Sequence[MakeService],
+    *,
+    log_json: bool,
 ) -> None:
     """Run until SIGINT or SIGTERM. Raises `SettingsError`, `FileError`, `OSError`.
 
@@ -73,7 +79,7 @@ def run_daemon(
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)
         record_folder_format(folder)
-        uvloop.run(_run(folder, settings, keys, genesis, dashboard))
+        uvloop.run(_run(folder, settings, keys, genesis, services))
 
 
 def grpc_transport(
@@ -100,7 +106,7 @@ def grpc_transport(
 
 
 async def _run(
-    folder: Folder, settings: Settings, keys: MemberKeys, genesis: Genesis, dashboard: MakeDashboard
+    folder: Folder, settings: Settings, keys: MemberKeys, genesis: Genesis, services: Sequence[MakeService]
 ) -> None:
     org = settings.org_id
     proxy = read_proxy(folder.root, settings.network)
@@ -126,7 +132,7 @@ async def _run(
         from node.app.daemon.metrics import Metrics
 
         node.capabilities.append(Metrics(settings.metrics.listen, folder, node.store.chain, node.backend))
-    node.capabilities.append(dashboard(folder, settings, node.backend))
+    node.capabilities.extend(make(folder, settings, node.backend) for make in services)
     # These objects live as long as the daemon, so the garbage collector can skip them.
     gc.collect()
     gc.freeze()

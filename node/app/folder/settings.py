@@ -26,6 +26,7 @@
     DIR/web.json         address and secret of the running daemon's dashboard
     DIR/web-users/       the dashboard's named users, and the hashes of their links
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
+    DIR/notifications/   what each destination has received
     DIR/audit/           the audit trail: who did what, and each use of this member's data
 """
 
@@ -43,6 +44,7 @@ from urllib.parse import unquote
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
+from node.app.folder.notification_settings import Notifications
 from node.base.addresses import is_address
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
@@ -339,6 +341,7 @@ class Settings(_Strict):
     compute: Compute = Compute()
     tasks: Tasks = Tasks()
     web: Web = Web()
+    notifications: Notifications = Notifications()
     sources: dict[Annotated[str, AfterValidator(_check_org)], DatabaseSource] = {}
     """Databases, by name. Commands read them each time, so changes need no restart."""
 
@@ -395,6 +398,7 @@ class Folder:
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")
     withdrawals = _FolderPath("withdrawals")
+    notifications = _FolderPath("notifications")
     audit = _FolderPath("audit")
 
 

@@ -1,6 +1,6 @@
 """What waits for a member's operator."""
 
-from node.web.attention import needs
+from node.web.attention import needs, warnings
 
 STATUS = {"org": "north", "silent_because": None, "unfit_because": None, "warnings": [], "trouble": None}
 JOB = {"id": "j", "name": "Heart", "proposer": "east", "state": "proposed", "participants": ["east", "north"]}
@@ -12,7 +12,7 @@ NETWORK = {"members": [{"org": "north", "votes": True}], "motions": []}
 
 def links(**changes):
     what = {
-        "status": STATUS,
+        "org": STATUS["org"],
         "jobs": [],
         "network": NETWORK,
         "requests": [],
@@ -51,9 +51,9 @@ def test_what_is_decided_or_others_decide_does_not_wait():
     assert found == []
 
 
-def test_the_daemons_own_trouble_comes_first():
+def test_the_daemons_own_trouble_is_listed():
     status = STATUS | {"silent_because": "its vote log was lost", "trouble": "no memory"}
 
-    found = needs(status, [JOB | {"approved": []}], NETWORK, [], [], [])
+    found = warnings(status, with_details=True)
 
-    assert [need.facts.get("trouble") for need in found] == ["its vote log was lost", "no memory", None]
+    assert [need.facts.get("trouble") for need in found] == ["its vote log was lost", "no memory"]

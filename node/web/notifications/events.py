@@ -1,0 +1,83 @@
+"""Finds what to report. Titles hold no text that another member could choose, except its name."""
+
+import hashlib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from node.api import Member
+from node.api.jobs import ACTIVE
+from node.api.shapes import Status
+from node.web.attention import Need, decisions
+
+_SUBJECTS = {
+    "jobs": "A training job",
+    "studies": "A study",
+    "queries": "A query",
+    "requests": "A request for data",
+    "agreements": "An agreement",
+    "resources": "A task's result",
+    "members": "A change to the network",
+}
+"""By the first part of the page's path."""
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """Something to report once."""
+
+    kind: Literal["decision", "job", "stall"]
+    key: str
+    """Identifies it across restarts."""
+    title: str
+    page: str
+    """The path in the dashboard."""
+
+
+async def current_events(member: Member, folder: Path, org: str) -> list[Event]:
+    """The decisions that wait, and this member's jobs that have ended."""
+    ended = [
+        _ended(job["id"], job["state"])
+        for job in await member.jobs.list()
+        if job["state"] not in ACTIVE and (org == job["proposer"] or org in job["approved"])
+    ]
+    return [*map(_decision, await decisions(member, folder, org)), *ended]
+
+
+def _ended(job: str, state: str) -> Event:
+    return Event("job", f"job/{job}", f"Training job {job[:8]} has ended ({state})", f"/jobs/{job}")
+
+
+def _decision(need: Need) -> Event:
+    subject = _SUBJECTS.get(need.link.split("/")[1].partition("#")[0], "Something")
+    key = hashlib.sha256(repr(need).encode()).hexdigest()[:32]
+    return Event("decision", f"decision/{key}", f"{subject} waits for your decision", need.link)
+
+
+class StallWatch:
+    """Notices that the ledger cannot advance. An idle ledger makes no blocks, so its age alone says nothing."""
+
+    def __init__(self, after_s: float) -> None:
+        self._after_s = after_s
+        self._since: tuple[int, float] | None = None
+
+    def events(self, status: Status, now_s: float) -> list[Event]:
+        """The stall, once it has lasted long enough."""
+        height = status["height"]
+        if not _is_stuck(status):
+            self._since = None
+        elif self._since is None or self._since[0] != height:
+            self._since = (height, now_s)
+        elif now_s - self._since[1] >= self._after_s:
+            return [Event("stall", f"stall/{height}", "The ledger has stalled", "/")]
+        return []
+
+
+def _is_stuck(status: Status) -> bool:
+    if status["halted"]:
+        return False
+    if status["pending"] or status["unfit_because"]:
+        return True
+    consensus = status["agreement"]
+    present = {peer["org"] for peer in status["peers"] if peer["connected"]} | {status["org"]}
+    return consensus is not None and len(present.intersection(consensus["members"])) < consensus["quorum"]
