@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from node.api.stats import Stats
     from node.api.studies import Studies
     from node.api.tasks import Tasks
+    from node.api.users import Users
 
 
 class Member:
@@ -215,6 +216,13 @@ class Member:
         from node.api.keys import Keys
 
         return Keys(self._session)
+
+    @cached_property
+    def users(self) -> "Users":
+        """The people who use this member's dashboard and API."""
+        from node.api.users import Users
+
+        return Users(self._session)
 
     @cached_property
     def tasks(self) -> "Tasks":

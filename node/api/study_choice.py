@@ -1,6 +1,6 @@
 """Chooses the study that a command means if it names none. All functions raise `InvalidArgument`."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from node.analytics.spec.plan import Plan, parse_plan
 from node.api.errors import InvalidArgument
@@ -53,6 +53,13 @@ def study_to_query(studies: Sequence[StudySummary], org: str) -> str:
 def current_study(studies: Sequence[StudySummary], org: str) -> str:
     """The id of the latest version of this member's only study."""
     return _only(latest_versions(studies, org), "by its id", "")
+
+
+async def first_version(study: StudySummary, get: Callable[[str], Awaitable[StudySummary]]) -> str:
+    """The id of the study from which this one descends by amendments, or else its own."""
+    while study["amends"] is not None:
+        study = await get(study["amends"])
+    return study["id"]
 
 
 def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:

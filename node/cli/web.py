@@ -1,12 +1,12 @@
 """`lepton web`: print, list and revoke login links for the dashboard."""
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from node.app.folder.login import LINK_S, login_of
 from node.app.folder.settings import Folder, read_settings
-from node.app.folder.web_users import DAY_S, WebUsers
+from node.app.folder.users import DAY_S, Account, Users
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
 from node.common.timestamps import iso
@@ -38,7 +38,8 @@ def web(
     """Print a login link for this member's web dashboard.
 
     Keep the link private: unless it is read-only, anyone who has it can act as this member. A link without --user
-    expires after 10 minutes. A browser that opened a link stays signed in for 12 hours.
+    expires after 10 minutes. A browser that opened a link stays signed in for 12 hours. Someone who was given roles
+    with `lepton user` keeps them.
 
     Example: lepton --dir north web --user alice --read-only
     """
@@ -55,9 +56,16 @@ def web(
     # Reject a folder that is not a member's, which would seem to have no users.
     read_settings(folder.root)
     if revoke is None:
-        _print_users(WebUsers(folder), json=json)
+        _print_users(Users(folder), json=json)
         return
-    WebUsers(folder).revoke(revoke)
+    users = Users(folder)
+    account = users.get(revoke)
+    # A user with more than a link keeps the rest.
+    if account is not None and (_has_own_roles(account) or account.assigned):
+        users.revoke(revoke, "link")
+        print_note(f"{revoke} remains a user, with any API token. To end all access, run: lepton user remove {revoke}")
+    else:
+        users.remove(revoke)
     if json:
         print_json({"revoked": revoke})
     else:
@@ -65,36 +73,61 @@ def web(
 
 
 def _print_link(folder: Folder, user: str | None, *, read_only: bool, days: int, json: bool) -> None:
-    login, users = login_of(folder), WebUsers(folder)
+    login, users = login_of(folder), Users(folder)
     valid_s = LINK_S if user is None else days * DAY_S
-    is_replaced = user is not None and users.get(user) is not None
-    link = login.link(None if user is None else users.issue(user, read_only=read_only, valid_s=valid_s))
+    token, is_replaced, account = None, False, None
+    if user is not None:
+        old = users.get(user)
+        is_replaced = old is not None and "link" in old.credentials
+        if old is None or not old.roles:
+            users.add(user, ["viewer" if read_only else "admin"])
+        elif (read_only or not _has_own_roles(old)) and old.roles != (role := ("viewer" if read_only else "admin",)):
+            # The earlier link must never have the new rights.
+            users.revoke(user, "link")
+            users.set_roles(user, role)
+        token, account = users.issue(user, "link", valid_s), users.get(user)
+    link, read_only = login.link(token), account is not None and account.read_only
     if json:
         print_json({"link": link, "valid_s": valid_s, "user": user, "read_only": read_only})
     else:
         console.print(link, soft_wrap=True, markup=False, highlight=False)
-    if user is None:
+    if account is None:
         return
     replaces = " It replaces their earlier link." if is_replaced else ""
     print_note(
-        f"This link gives {user} {'read-only' if read_only else 'full'} access for {counted(days, 'day')}.{replaces} "
+        f"This link gives {user} {_access(account.roles)} access for {counted(days, 'day')}.{replaces} "
         f"To revoke it, run: lepton web --revoke {user}"
     )
     if read_settings(folder.root).web.listen is None:
         print_note("The port changes when the daemon restarts. To keep it, set listen under [web] in node.toml.")
 
 
-def _print_users(users: WebUsers, *, json: bool) -> None:
-    entries = [
-        {"user": one.name, "read_only": one.read_only, "expires": iso(one.expires_s * 1000), "expired": one.is_expired}
+def _has_own_roles(account: Account) -> bool:
+    """Whether `lepton user` gave someone rights that a new link must not raise to full access."""
+    return account.roles not in (("viewer",), ("admin",)) or "token" in account.credentials
+
+
+def _access(roles: tuple[str, ...]) -> str:
+    return "full" if "admin" in roles else "read-only" if roles == ("viewer",) else ", ".join(roles)
+
+
+def _print_users(users: Users, *, json: bool) -> None:
+    entries: list[dict[str, Any]] = [
+        {
+            "user": one.name,
+            "read_only": one.read_only,
+            "roles": one.roles,
+            "expires": iso(link.expires_s * 1000),
+            "expired": link.is_expired,
+        }
         for one in users.all()
+        if (link := one.credentials.get("link")) is not None
     ]
     if json:
         print_json(entries)
     elif entries:
         rows = [
-            (one["user"], "read-only" if one["read_only"] else "full", "expired" if one["expired"] else one["expires"])
-            for one in entries
+            (one["user"], _access(one["roles"]), "expired" if one["expired"] else one["expires"]) for one in entries
         ]
         print_table("Dashboard users", ("user", "access", "valid until"), rows)
     else:

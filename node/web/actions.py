@@ -16,12 +16,13 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member, Question
+from node.api import InvalidArgument, Member, NotAccepted, Question
 from node.api.joining import Invited
 from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import EXPLAINED, ExplainedError
 from node.operator import Outcome
 from node.web.pages import Pages
+from node.web.permissions import Forbidden, assign_proposer, require, require_role, without_paths
 from node.web.uploads import Uploads
 
 ACTIONS = frozenset(
@@ -75,6 +76,9 @@ class Actions:
 
     async def submit(self, request: Request) -> Response:
         """Handle a form submission."""
+        if (action := request.path_params["action"]) in ACTIONS:
+            # The server reads the files that an uploaded job file names, and runs its program.
+            require_role(request, "jobs.build" if action == "jobs.propose" else action)
         fields = await _fields(request)
         confirmed_digest, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
@@ -88,12 +92,14 @@ class Actions:
             # These were already shown with the prompt.
             remarks.clear()
 
+        def say(remark: str) -> None:
+            remarks.append(without_paths(request, remark))
+
         try:
-            action, arguments = request.path_params["action"], self._arguments(fields)
-            if action in ("jobs.approve", "studies.approve") and "data" in arguments:
-                await asyncio.to_thread(self._require_offered, arguments["data"])
-            async with Member(self._folder, confirm=confirm, say=remarks.append) as member:
-                outcome = await _call(member, action, arguments)
+            async with Member(self._folder, confirm=confirm, say=say) as member:
+                outcome = await self._perform(request, member, action, self._arguments(fields))
+        except Forbidden:
+            raise
         except Unconfirmed as unconfirmed:
             logged["outcome"] = "unconfirmed"
             # Keep the uploads for the confirmed submission.
@@ -109,9 +115,8 @@ class Actions:
             )
         except EXPLAINED as error:
             logged["outcome"] = "failed"
-            return self._pages.render(
-                request, "outcome.html", "Action failed", {"why": str(error), "remarks": remarks, "back": back}, 422
-            )
+            facts = {"why": without_paths(request, str(error)), "remarks": remarks, "back": back}
+            return self._pages.render(request, "outcome.html", "Action failed", facts, 422)
         finally:
             self._uploads.remove(finished_uploads)
         self._pages.clear_cache()
@@ -125,6 +130,20 @@ class Actions:
         if remarks:
             return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
+
+    async def _perform(self, request: Request, member: Member, action: str, arguments: Mapping[str, Any]) -> Any:
+        if action not in ACTIONS:
+            raise InvalidArgument(f"unknown dashboard action: {action}")
+        arguments = await require(request, action, arguments)
+        if action in ("jobs.approve", "studies.approve") and "data" in arguments:
+            await asyncio.to_thread(self._require_offered, arguments["data"])
+        try:
+            outcome = await _call(member, action, arguments)
+        except NotAccepted as error:
+            await assign_proposer(request, action, error.outcome)
+            raise
+        await assign_proposer(request, action, outcome)
+        return outcome
 
     def _arguments(self, fields: list[tuple[str, str]]) -> dict[str, Any]:
         arguments: dict[str, Any] = {}
@@ -147,8 +166,6 @@ class Actions:
 
 async def _call(member: Member, action: str, arguments: Mapping[str, Any]) -> Any:
     """Raises `ExplainedError`, `OSError`."""
-    if action not in ACTIONS:
-        raise InvalidArgument(f"unknown dashboard action: {action}")
     topic, _, name = action.partition(".")
     method = getattr(getattr(member, topic), name)
     signature = inspect.signature(method)

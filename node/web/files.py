@@ -15,6 +15,7 @@ from node.analytics.reports.output import Format, render
 from node.api import InvalidArgument, Member
 from node.base.errors import ExplainedError
 from node.web.history import run_audit
+from node.web.permissions import require
 
 RESULT_TYPES: dict[Format, str] = {
     "html": "text/html",
@@ -27,8 +28,10 @@ RESULT_TYPES: dict[Format, str] = {
 async def model(request: Request) -> Response:
     """The model of a training round: `/jobs/ID/models/ROUND`."""
     member: Member = request.app.state.member
-    job, number = request.path_params["job"], request.path_params["training_round"]
-    version = await member.models.show(f"{job}/{number}")
+    job = (await member.jobs.get(request.path_params["job"]))["id"]
+    name = f"{job}/{request.path_params['training_round']}"
+    await require(request, "models.download", {"model": name})
+    version, request.state.subject = await member.models.show(name), {"job": job}
     return FileResponse(version.path, filename=f"{job[:8]}-{version.path.name}")
 
 
@@ -48,6 +51,8 @@ async def query_result(request: Request) -> Response:
     if kind not in RESULT_TYPES:
         raise HTTPException(404)
     query = await member.stats.get(request.path_params["query"])
+    await require(request, "stats.download", {"query": query["id"]})
+    request.state.subject = {"study": query["study"], "query": query["id"]}
     # Otherwise the request would wait for the query.
     if query["state"] in ("waiting", "running"):
         raise InvalidArgument("This query has not finished.")
@@ -61,6 +66,7 @@ async def job_log(request: Request) -> Response:
     """What a job's program printed at this member: `/jobs/ID/log.txt`."""
     member: Member = request.app.state.member
     job = (await member.jobs.get(request.path_params["job"]))["id"]
+    request.state.subject = {"job": job}
     text = "".join(f"{line}\n" for line in await member.jobs.logs(job))
     return Response(text, media_type="text/plain", headers=_attachment(f"log-{job[:8]}.txt"))
 

@@ -1,31 +1,32 @@
-"""Authentication, access control, the action log and security headers for the dashboard.
+"""Authentication, authorization and security headers for the dashboard and the API.
 
-- Requests need a session cookie, which is set by the login link that `lepton web` prints. Both expire.
-- Read-only users can only send GET and HEAD, and reach a separate application that has only the routes meant for them.
+- Pages need a session cookie, which is set by a login link. The API needs a bearer token, and ignores cookies.
+- Each route is an action in the table of `node.web.permissions`. One without a row is denied.
 - The `Host` header must be an IP address or a configured name. This prevents DNS rebinding.
-- State-changing requests must have a same-origin `Origin` header. This prevents CSRF.
-- Sign-ins, state-changing requests, downloads and denied requests are logged with their user.
+- State-changing requests with a cookie must have a same-origin `Origin` header. This prevents CSRF.
+- Sign-ins, state-changing requests, downloads and denied requests are recorded with their user.
 """
 
 import asyncio
-import logging
 import re
 from collections import Counter
 from collections.abc import Callable
 from ipaddress import ip_address
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
-import structlog
-from starlette.datastructures import Headers, MutableHeaders
+from starlette.applications import Starlette
+from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
+from starlette.routing import Match
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.login import VISIT_S, Login
-from node.web.sessions import Sessions, User, user_of
-
-log = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
-"""Records who did what, whatever the daemon's `log_level` is."""
+from node.operator.actor import acting_as
+from node.web.access_log import SAFE_METHODS, AccessLog, log_request
+from node.web.permissions import PUBLIC, Forbidden, require_role
+from node.web.sessions import Sessions, User, actor_of, is_api
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -39,10 +40,8 @@ LANDING = (
     '<!doctype html><html lang="en"><title>Lepton</title><link rel="icon" href="/static/icon.svg">'
     '<meta http-equiv="refresh" content="0;url=/">'
 )
-SAFE_METHODS = ("GET", "HEAD")
-READER_REQUESTS_MAX = 32
-"""Concurrent requests of one read-only user, whose open streams could otherwise take every connection."""
-LOGGED_PATH_MAX = 200
+USER_REQUESTS_MAX = 32
+"""Concurrent requests of one user who is not an admin, whose open streams could otherwise take every connection."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 
 Notice = Callable[[Request, int, str], Response]
@@ -52,50 +51,73 @@ Notice = Callable[[Request, int, str], Response]
 class Guard:
     """ASGI middleware that applies these checks."""
 
-    def __init__(self, *, full: ASGIApp, read_only: ASGIApp, login: Login, sessions: Sessions, notice: Notice) -> None:
-        self._full = full
-        self._read_only = read_only
+    def __init__(self, app: Starlette, login: Login, sessions: Sessions, access_log: AccessLog, notice: Notice) -> None:
+        self._app = app
         self._login = login
         self._sessions = sessions
+        self._access_log = access_log
         self._notice = notice
         # Cookies are shared across ports, so each member on a host needs its own cookie name.
         self._cookie = f"lepton-{urlsplit(login.address).port}"
-        self._open_requests: Counter[User | None] = Counter()
+        self._open_requests: Counter[str] = Counter()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        scope["app"] = self._app
         request = Request(scope)
-        cookie = request.cookies.get(self._cookie, "")
-        user = request.state.user = self._sessions.user(cookie)
-        request.state.logged = {}
-        handler = self._refusal(request) or self._handler(request, user)
-        is_started = False
+        user = request.state.user = self._authenticate(request)
+        # Handlers fill these in: the action, more fields for the log, and the `study` or `job` of a download.
+        request.state.action, request.state.logged, request.state.subject = None, {}, {}
+        handler = self._refusal(request) or await self._handler(request, user)
+        name, is_started = "" if user is None else user.name, False
+
+        async def cancel_handler() -> None:
+            session.reschedule(0)
+            await asyncio.Event().wait()
 
         async def guarded_send(message: Message) -> None:
             nonlocal is_started
             if message["type"] == "http.response.start":
+                try:
+                    await self._start(request, message)
+                except TrailUnwritable:
+                    refusal = self._notice(request, 503, "The audit trail cannot be written, so downloads are paused.")
+                    await refusal(scope, receive, guarded_send)
+                    await cancel_handler()
                 is_started = True
-                headers = MutableHeaders(scope=message)
-                headers.update(HEADERS)
-                headers.setdefault("Cache-Control", "no-cache" if scope["path"].startswith("/static/") else "no-store")
-                _log_request(request, message["status"], headers)
-            elif message.get("more_body") and self._sessions.user(cookie) != user:
-                # The session ended during a stream or a download: cancel the handler.
-                session.reschedule(0)
-                await asyncio.Event().wait()
+            elif message.get("more_body") and not _keeps_rights(user, self._authenticate(request)):
+                # The session ended during a stream or a download.
+                await cancel_handler()
             await send(message)
 
-        self._open_requests[user] += 1
+        self._open_requests[name] += 1
         try:
-            async with asyncio.timeout(None) as session:
-                await handler(scope, receive, guarded_send)
+            with acting_as(None if user is None else actor_of(request, user)):
+                async with asyncio.timeout(None) as session:
+                    await handler(scope, receive, guarded_send)
         except TimeoutError:
             if not session.expired():
                 raise
         finally:
-            self._open_requests[user] -= 1
+            self._open_requests -= Counter([name])
             if not is_started:
                 # The daemon is stopping, but the action may have taken effect.
-                _log_request(request, None, Headers())
+                log_request(request, None)
+
+    def _authenticate(self, request: Request) -> User | None:
+        if is_api(request):
+            return self._sessions.bearer(_bearer_token(request))
+        return self._sessions.user(request.cookies.get(self._cookie, ""))
+
+    async def _start(self, request: Request, message: Message) -> None:
+        """Complete a response's headers, and record it."""
+        headers = MutableHeaders(scope=message)
+        headers.update(HEADERS)
+        headers.setdefault("Cache-Control", "no-cache" if request.scope["path"].startswith("/static/") else "no-store")
+        if message["status"] == 401 and is_api(request):
+            headers["WWW-Authenticate"] = "Bearer"
+        is_download = "content-disposition" in headers
+        await self._access_log.responding(request, message["status"], is_download=is_download)
+        log_request(request, message["status"], is_download=is_download)
 
     def _refusal(self, request: Request) -> Response | None:
         host, origin = request.headers.get("host", ""), request.headers.get("origin", "")
@@ -114,36 +136,62 @@ class Guard:
         # A proxy may rewrite `Host` or drop its port, so the public URL is compared as a whole, with its scheme.
         is_public_host = host in (urlsplit(public).netloc, urlsplit(public).hostname)
         is_same_origin = (origin == public != "") or (origin_host == host and not is_public_host)
-        if request.method not in SAFE_METHODS and not is_same_origin:
+        if request.method not in SAFE_METHODS and not is_same_origin and not is_api(request):
             return self._notice(request, 403, "Rejected a cross-origin request. Nothing was changed.")
         return None
 
-    def _handler(self, request: Request, user: User | None) -> ASGIApp:
+    async def _handler(self, request: Request, user: User | None) -> ASGIApp:
         # Not `request.url`, which older versions of starlette build from the client's `Host` header.
-        path = request.scope["path"]
-        if path == "/enter":
-            return self._log_in(request)
-        if path.startswith("/static/"):
-            return self._read_only
+        if request.scope["path"] == "/enter":
+            return await self._log_in(request)
+        action = self._action(request.scope)
+        if action in PUBLIC:
+            return self._app
         if user is None:
-            return self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
-        if not user.read_only:
-            return self._full
-        if request.method not in SAFE_METHODS:
-            return self._notice(request, 403, "Your access is read-only. Nothing was changed.")
-        if self._open_requests[user] >= READER_REQUESTS_MAX:
+            return await self._ask_to_sign_in(request)
+        if is_api(request):
+            await self._access_log.signed_in(request, user, "token")
+        try:
+            # Without a route, the application responds with an error.
+            require_role(request, "dispatch" if action is None else action)
+        except Forbidden as error:
+            return self._notice(request, 403, str(error))
+        if "admin" not in user.roles and self._open_requests[user.name] >= USER_REQUESTS_MAX:
             return self._notice(request, 429, "Too many open pages. Close some and try again.")
-        return self._read_only
+        return self._app
 
-    def _log_in(self, request: Request) -> Response:
+    def _action(self, scope: Scope) -> str | None:
+        """The name of the route that will handle a request, or to which it will be redirected."""
+        for candidate in (scope, {**scope, "path": scope["path"].rstrip("/")}):
+            for route in self._app.routes:
+                if route.matches(candidate)[0] is Match.FULL:
+                    return getattr(route, "name", None) or ""
+        return None
+
+    async def _ask_to_sign_in(self, request: Request) -> Response:
+        if not is_api(request):
+            return self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
+        if not (token := _bearer_token(request)):
+            return self._notice(request, 401, "Send an API token in the header Authorization: Bearer TOKEN.")
+        text = "The token is invalid, expired or revoked. An admin can create a new one: lepton user renew NAME --token"
+        return await self._fail(request, "token", token, text)
+
+    async def _fail(self, request: Request, method: str, token: str, text: str) -> Response:
+        retry_s = await self._access_log.failed(request, method, user=self._sessions.claimed_name(token))
+        if not retry_s:
+            return self._notice(request, 401, text)
+        response = self._notice(request, 429, "Too many failed sign-ins. Ask an admin for a new link or token.")
+        response.headers["Retry-After"] = str(retry_s)
+        return response
+
+    async def _log_in(self, request: Request) -> Response:
         """Exchange a login token for a session cookie."""
-        cookie = self._sessions.open(request.query_params.get("token", ""))
+        cookie = self._sessions.open(token := request.query_params.get("token", ""))
         user = None if cookie is None else self._sessions.user(cookie)
         if cookie is None or user is None:
-            return self._notice(
-                request, 401, "This login link is invalid or has expired. Run lepton web to get a new one."
-            )
-        log.info("dashboard sign-in", user=user.name, read_only=user.read_only)
+            text = "This login link is invalid or has expired. Run lepton web to get a new one."
+            return await self._fail(request, "link", token, text)
+        await self._access_log.signed_in(request, user, "link")
         # No redirect: if the link was clicked on another site, the browser would withhold the SameSite cookie.
         response = HTMLResponse(LANDING)
         is_https = (self._login.url or "").startswith("https:")
@@ -151,21 +199,15 @@ class Guard:
         return response
 
 
-def _log_request(request: Request, status: int | None, headers: Headers) -> None:
-    """Log anything but a page view, with the fields that its handler put in `request.state.logged`."""
-    user = user_of(request)
-    if user is None:
-        return
-    if status == 403:
-        event = "dashboard request denied"
-    elif request.method not in SAFE_METHODS:
-        event = "dashboard action"
-    elif "content-disposition" in headers:
-        event = "dashboard download"
-    else:
-        return
-    path = quote(request.scope["path"])[:LOGGED_PATH_MAX]
-    log.info(event, user=user.name, method=request.method, path=path, status=status, **request.state.logged)
+def _bearer_token(request: Request) -> str:
+    scheme, _, token = request.headers.get("authorization", "").partition(" ")
+    return token.strip() if scheme.lower() == "bearer" else ""
+
+
+def _keeps_rights(before: User | None, now: User | None) -> bool:
+    if before is None or now is None:
+        return before is None
+    return set(before.roles) <= set(now.roles) and before.studies <= now.studies
 
 
 def _host_name(host: str) -> str:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Iterator
-from pathlib import Path
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
@@ -23,8 +23,9 @@ from node.web.approvals import offered_paths, usable_data_sets
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
 from node.web.pages import PageData
+from node.web.permissions import is_assigned
 from node.web.rounds import TIMED_ROUNDS, Metrics, read_curves, read_proposal_times, read_timings
-from node.web.sessions import is_read_only
+from node.web.sessions import may
 
 GRID_ROUNDS_MAX = 60
 """The width of the contributor grid. Longer jobs show only their latest rounds."""
@@ -47,7 +48,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
     job, versions, status = await asyncio.gather(member.jobs.get(id_), member.models.list(id_), member.status())
     metrics, timings = await read_curves(folder, job["id"]), await read_timings(folder, [job["id"]])
     org, translate = status["org"], Translations(language_of(request))
-    is_worked_on, is_operator = status["worked_on"] == job["id"], not is_read_only(request)
+    is_worked_on, is_own = status["worked_on"] == job["id"], await is_assigned(request, "job", job["id"])
+    can = partial(may, request, is_assigned=is_own)
     spec = JobSpec.from_json(job["recipe"])
     ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
@@ -64,10 +66,10 @@ async def job_detail(member: Member, request: Request) -> PageData:
             else "",
             "importances": await read_importances(job),
             "timing": timings[job["id"]],
-            "approval": await _approval(member, folder, job, org) if is_operator else None,
+            "approval": await _approval(member, request, job, org) if can("jobs.approve") else None,
             "recipe": recipes.summarize(spec, translate),
             "recipe_fields": recipes.without_source(spec),
-            "has_source": spec.program is not None and (is_operator or bool(spec.program.source)),
+            "has_source": spec.program is not None and (can("programs.get") or bool(spec.program.source)),
             "terms": list(describe_terms(job, translate)),
             "protections": [(TOPICS[line.topic], line) for line in describe(job)],
             "measure": charts.title_of(selected, translate),
@@ -87,23 +89,24 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "explanations": list(explanations(job, metrics, org, status["protocol"], translate)),
             "progress": sorted(status["progress"].items()) if is_worked_on else [],
             # Logs, errors and notes may quote the member's data.
-            "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if is_operator else [],
-            "trouble": status["trouble"] if is_worked_on and is_operator else "",
-            "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())] if is_operator else [],
+            "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
+            "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
+            "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())] if can("data.notes") else [],
         },
+        is_assigned=is_own,
     )
 
 
 async def program_source(member: Member, request: Request) -> PageData:
-    """The page `/jobs/ID/program`. Read-only users see only a source that is on the ledger."""
+    """The page `/jobs/ID/program`. All users see a source that is on the ledger."""
     job = await member.jobs.get(request.path_params["job"])
     program = JobSpec.from_json(job["recipe"]).program
     if program is None:
         raise InvalidArgument("This job has no program.")
-    if not is_read_only(request):
+    if may(request, "programs.get", is_assigned=await is_assigned(request, "job", job["id"])):
         program = await member.programs.get(job["id"])
     elif not program.source:
-        raise InvalidArgument("This page or file is not available with read-only access.")
+        raise InvalidArgument("This page or file is not available with your access.")
     require_reviewable(program.source)
     files = {name: _visible(text) for name, text in files_in(program.source).items()}
     facts = {"job": job, "digest": program.digest, "files": files}
@@ -171,19 +174,19 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         yield translate("The charts show one round in {count}.", count=metrics.stride)
 
 
-async def _approval(member: Member, folder: Path, job: Job, org: str) -> dict[str, Any] | None:
+async def _approval(member: Member, request: Request, job: Job, org: str) -> dict[str, Any] | None:
     """What this member needs to decide on a proposed job; None if it has nothing to decide."""
     if job["state"] != "proposed" or org not in job["participants"]:
         return None
     usable = await usable_data_sets(member, org)
     is_asked = org not in job["approved"]
     spec = JobSpec.from_json(job["recipe"])
-    program = spec.program
+    program, list_paths = spec.program, partial(offered_paths, request.app.state.folder, with_folders=spec.loads_data)
     return {
         "is_asked": is_asked,
         "usable": usable,
         "has_columns": spec.has_columns,
-        "paths": await asyncio.to_thread(offered_paths, folder, with_folders=spec.loads_data) if is_asked else [],
+        "paths": await asyncio.to_thread(list_paths) if is_asked and may(request, "server.files") else [],
         "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),

@@ -8,13 +8,13 @@ from node.api import Member
 from node.api.shapes import Membership
 from node.app.formats.invites import code_of
 from node.web.pages import PageData
-from node.web.sessions import is_read_only
+from node.web.sessions import may
 
 
 async def members(member: Member, request: Request) -> PageData:
     """The page `/members`."""
     network, status = await asyncio.gather(member.network.members(), member.status())
-    waiting = [] if is_read_only(request) else await applicants(member, network)
+    waiting = await applicants(member, network) if may(request, "network.admit") else []
     facts = {"network": network, "org": status["org"], "applicants": waiting}
     return PageData("members.html", "Members", facts)
 

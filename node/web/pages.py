@@ -1,6 +1,6 @@
 """Page rendering, caching and live updates.
 
-A page's main content is rendered at most once a second and shared among viewers. An open page subscribes to
+A page's main content is rendered at most once a second for each user. An open page subscribes to
 server-sent events (`?live`), which resend the content whenever it changes.
 """
 
@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -18,7 +19,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
-from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
+from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response, StreamingResponse
 
 from node.api import Member
 from node.api.audit_wording import display_text
@@ -30,7 +31,8 @@ from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
-from node.web.sessions import is_read_only, user_of
+from node.web.permissions import Forbidden, without_paths
+from node.web.sessions import User, is_api, may, user_of
 
 log = structlog.get_logger()
 
@@ -54,6 +56,8 @@ class PageData:
     facts: Mapping[str, Any] = field(default_factory=dict)
     is_live: bool = True
     """Whether the page gets live updates."""
+    is_assigned: bool = False
+    """Whether the user is assigned to the page's study or job."""
 
 
 View = Callable[[Member, Request], Awaitable[PageData]]
@@ -75,7 +79,7 @@ class Pages:
     def __init__(self, member: Member, org: str) -> None:
         self._member = member
         self._org = org
-        self._cache: dict[tuple[str, str], tuple[float, asyncio.Task[_Content]]] = {}
+        self._cache: dict[tuple[User | None, str, str], tuple[float, asyncio.Task[_Content]]] = {}
         self._templates = Environment(
             loader=PackageLoader("node.web"),
             autoescape=True,
@@ -123,7 +127,10 @@ class Pages:
         return self._full_page(request, self._render_content(page, request), status)
 
     def notice(self, request: Request, status: int, text: str) -> Response:
-        """Render an error page."""
+        """Render an error page, or an error of the API."""
+        if is_api(request):
+            kind = HTTPStatus(status).phrase.replace(" ", "")
+            return JSONResponse({"error": {"type": kind, "message": text}}, status)
         return self.render(request, "notice.html", text, {}, status)
 
     def clear_cache(self) -> None:
@@ -146,7 +153,7 @@ class Pages:
     async def _content(self, view: View, request: Request) -> _Content:
         """The page's main content, from the cache if it is fresh."""
         language, now = language_of(request), time.monotonic()
-        key = (language, _page_url(request))
+        key = (user_of(request), language, _page_url(request))
         started, rendering = self._cache.get(key, (0.0, None))
         if rendering is None or (rendering.done() and now - started > FRESH_S):
             rendering = asyncio.create_task(self._read(view, request))
@@ -163,7 +170,7 @@ class Pages:
         translate = Translations(language_of(request))
         title = translate(page.title)
         main = self._templates.get_template(page.template).render(
-            _=translate, title=title, read_only=is_read_only(request), **page.facts
+            _=translate, title=title, may=partial(may, request, is_assigned=page.is_assigned), **page.facts
         )
         return _Content(title, main, page.is_live)
 
@@ -184,12 +191,10 @@ class Pages:
         return HTMLResponse(text, status)
 
     def _explained_error(self, request: Request, error: Exception) -> Response:
-        return self.notice(request, 404, str(error))
+        return self.notice(request, 403 if isinstance(error, Forbidden) else 404, without_paths(request, str(error)))
 
     def _not_found(self, request: Request, error: Exception) -> Response:
         assert isinstance(error, HTTPException)
-        if is_read_only(request) and not request.scope["path"].startswith("/static/"):
-            return self.notice(request, 403, "This page or file is not available with read-only access.")
         return self.notice(request, error.status_code, "Page not found.")
 
     def _internal_error(self, request: Request, error: Exception) -> Response:

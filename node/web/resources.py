@@ -7,7 +7,7 @@ from starlette.requests import Request
 from node.api import Member
 from node.common.units import format_duration, format_mb
 from node.web.pages import PageData
-from node.web.sessions import is_read_only
+from node.web.sessions import may
 
 
 async def resources(member: Member, request: Request) -> PageData:
@@ -25,7 +25,7 @@ async def resources(member: Member, request: Request) -> PageData:
             "resources": lending,
             "tasks": tasks,
             # Results that nobody has reviewed may contain rows.
-            "held": [] if is_read_only(request) else held,
+            "held": held if may(request, "tasks.review") else [],
             "largest": largest,
             "size": format_mb,
             "time": format_duration,

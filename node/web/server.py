@@ -13,15 +13,17 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from node.api import Member
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, read_settings
-from node.app.folder.web_users import WebUsers
+from node.app.folder.users import Users
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
 from node.web import data, files, history, jobs, members, overview, resources, studies
+from node.web.access_log import AccessLog
 from node.web.actions import Actions
 from node.web.guard import Guard
-from node.web.pages import Pages
+from node.web.pages import Pages, View
 from node.web.sessions import Sessions
 from node.web.sub_path import SubPath
 from node.web.uploads import Uploads
@@ -39,56 +41,48 @@ class _Number(IntegerConvertor):
 register_url_convertor("number", _Number())
 
 
-def application(member: Member, org: str, folder: Path, login: Login, uploads: Uploads) -> Guard:
+def application(member: Member, org: str, folder: Path, login: Login, uploads: Uploads, access_log: AccessLog) -> Guard:
     """Build the dashboard's ASGI application."""
-    # Each kind of access has its own cache of rendered pages.
-    pages, reader_pages = Pages(member, org), Pages(member, org)
-    full = Starlette(
-        # New routes go here, where read-only users cannot reach them.
-        routes=[
-            Route("/jobs/{job}/models/{training_round:number}", files.model),
-            Route("/jobs/{job}/log.txt", files.job_log),
-            Route("/queries/{query}/result.{format}", files.query_result),
-            Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"]),
-            Route("/uploads/{name}", uploads.upload, methods=["POST"]),
-            *_read_only_routes(pages),
-        ],
-        exception_handlers=pages.exception_handlers,
-    )
-    read_only = Starlette(
-        routes=[*_read_only_routes(reader_pages), Mount("/static", StaticFiles(directory=STATIC))],
-        exception_handlers=reader_pages.exception_handlers,
-    )
-    for app in (full, read_only):
-        app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
-    sessions = Sessions(login, WebUsers(Folder(folder)))
-    return Guard(full=full, read_only=read_only, login=login, sessions=sessions, notice=pages.notice)
+    pages = Pages(member, org)
+    app = Starlette(routes=routes(folder, pages, uploads), exception_handlers=pages.exception_handlers)
+    app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
+    return Guard(app, login, Sessions(login, Users(Folder(folder))), access_log, pages.notice)
 
 
-def _read_only_routes(pages: Pages) -> list[Route]:
-    """The routes that read-only users may use too. None may change anything, or return data or model parameters."""
+def routes(folder: Path, pages: Pages, uploads: Uploads) -> list[Route | Mount]:
+    """All routes. The name of each is its action in `node.web.permissions`."""
+
+    def page(path: str, view: View, action: str) -> Route:
+        return Route(path, pages.endpoint(view), name=action)
+
     return [
-        Route("/", pages.endpoint(overview.now)),
-        Route("/jobs", pages.endpoint(jobs.job_list)),
-        Route("/jobs/compare", pages.endpoint(jobs.comparison)),
-        Route("/jobs/{job}", pages.endpoint(jobs.job_detail)),
-        Route("/jobs/{job}/program", pages.endpoint(jobs.program_source)),
-        Route("/jobs/{job}/card.html", files.model_card),
-        Route("/studies", pages.endpoint(studies.study_list)),
-        Route("/studies/{study}", pages.endpoint(studies.study_detail)),
-        Route("/queries/{query}", pages.endpoint(studies.query_detail)),
-        Route("/data", pages.endpoint(data.data)),
-        Route("/requests/{request}", pages.endpoint(data.request)),
-        Route("/agreements/{agreement}", pages.endpoint(data.agreement)),
-        Route("/resources", pages.endpoint(resources.resources)),
-        Route("/members", pages.endpoint(members.members)),
-        Route("/history", pages.endpoint(history.blocks)),
-        Route("/history/search", files.search),
-        Route("/history/blocks/{height:number}", pages.endpoint(history.block)),
-        Route("/history/transactions/{transaction}", pages.endpoint(history.transaction)),
-        Route("/history/transactions/{transaction}/proof.json", files.proof),
-        Route("/history/audit", pages.endpoint(history.audit)),
-        Route("/history/audit/file", files.audit),
+        page("/", overview.now, "pages.overview"),
+        page("/jobs", jobs.job_list, "pages.jobs"),
+        page("/jobs/compare", jobs.comparison, "pages.jobs"),
+        page("/jobs/{job}", jobs.job_detail, "pages.jobs"),
+        page("/jobs/{job}/program", jobs.program_source, "pages.jobs"),
+        Route("/jobs/{job}/card.html", files.model_card, name="model_cards.create"),
+        Route("/jobs/{job}/models/{training_round:number}", files.model, name="models.download"),
+        Route("/jobs/{job}/log.txt", files.job_log, name="jobs.logs"),
+        page("/studies", studies.study_list, "pages.studies"),
+        page("/studies/{study}", studies.study_detail, "pages.studies"),
+        page("/queries/{query}", studies.query_detail, "pages.studies"),
+        Route("/queries/{query}/result.{format}", files.query_result, name="stats.download"),
+        page("/data", data.data, "pages.data"),
+        page("/requests/{request}", data.request, "pages.data"),
+        page("/agreements/{agreement}", data.agreement, "pages.data"),
+        page("/resources", resources.resources, "pages.resources"),
+        page("/members", members.members, "pages.members"),
+        page("/history", history.blocks, "pages.history"),
+        Route("/history/search", files.search, name="pages.history"),
+        page("/history/blocks/{height:number}", history.block, "pages.history"),
+        page("/history/transactions/{transaction}", history.transaction, "pages.history"),
+        Route("/history/transactions/{transaction}/proof.json", files.proof, name="ledger.prove_transaction"),
+        page("/history/audit", history.audit, "ledger.audit"),
+        Route("/history/audit/file", files.audit, name="ledger.audit"),
+        Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"], name="dispatch"),
+        Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
+        Mount("/static", StaticFiles(directory=STATIC), name="static"),
     ]
 
 
@@ -96,12 +90,12 @@ async def serve(
     listener: socket.socket, folder: Folder, login: Login, backend: OperatorBackend, upload_bytes_max: int
 ) -> None:
     """Serve the dashboard until cancelled."""
-    uploads = Uploads(upload_bytes_max)
+    uploads, access_log = Uploads(upload_bytes_max), AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
     try:
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
             org = read_settings(folder.root).org
             config = uvicorn.Config(
-                SubPath(application(member, org, folder.root, login, uploads), login.prefix),
+                SubPath(application(member, org, folder.root, login, uploads, access_log), login.prefix),
                 log_config=None,
                 log_level="critical",
                 access_log=False,
@@ -122,6 +116,7 @@ async def serve(
                 await serving
     finally:
         uploads.close()
+        access_log.close()
 
 
 class _Server(uvicorn.Server):

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from markupsafe import Markup
@@ -17,7 +16,8 @@ from node.base.errors import ExplainedError
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
-from node.web.sessions import is_read_only
+from node.web.permissions import is_assigned, without_paths
+from node.web.sessions import may
 
 GRID_POINTS_SHOWN = 8
 
@@ -30,7 +30,7 @@ async def study_list(member: Member, request: Request) -> PageData:
 async def study_detail(member: Member, request: Request) -> PageData:
     """The page `/studies/ID`."""
     study, org = await member.studies.get(request.path_params["study"]), (await member.status())["org"]
-    translate, is_operator = Translations(language_of(request)), not is_read_only(request)
+    translate = Translations(language_of(request))
     plan = None if study["plan"] is None else parse_plan(study["plan"])
     columns = {} if plan is None else plan.columns
     return PageData(
@@ -41,34 +41,36 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "org": org,
             "plan": plan,
             "columns": [(name, column, "; ".join(_describe(column, translate))) for name, column in columns.items()],
-            "approval": await _approval(member, request.app.state.folder, study, org) if is_operator else None,
+            "approval": await _approval(member, request, study, org) if may(request, "studies.approve") else None,
             # Notes may quote the member's data.
-            "notes": study["notes"] if is_operator else [],
+            "notes": study["notes"] if may(request, "data.notes") else [],
         },
     )
 
 
 async def query_detail(member: Member, request: Request) -> PageData:
-    """The page `/queries/ID`. A result is not on the ledger, so read-only users don't see it."""
+    """The page `/queries/ID`. A result is not on the ledger, so only admins and the study's analysts see it."""
     query, org = await member.stats.get(request.path_params["query"]), (await member.status())["org"]
     is_final = query["state"] in ("done", "withheld")
     study = await member.studies.get(query["study"])
     facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
-    if is_final and org in (query["analyst"], *query["sites"]) and not is_read_only(request):
+    is_own = await is_assigned(request, "study", study["id"])
+    if is_final and org in (query["analyst"], *query["sites"]) and may(request, "stats.result", is_assigned=is_own):
         try:
             report = (await member.stats.result(query["id"])).report
         except ExplainedError as error:
-            facts["error"] = str(error)
+            facts["error"] = without_paths(request, str(error))
         else:
             facts["report"] = {"title": report.title, "body": Markup(await asyncio.to_thread(body, report))}
-    return PageData("query.html", "Query", facts, is_live=facts["report"] is None)
+    return PageData("query.html", "Query", facts, is_live=facts["report"] is None, is_assigned=is_own)
 
 
-async def _approval(member: Member, folder: Path, study: Study, org: str) -> dict[str, Any] | None:
+async def _approval(member: Member, request: Request, study: Study, org: str) -> dict[str, Any] | None:
     """What this member can approve a study with; None if it has nothing to decide."""
     if study["state"] != "proposed" or org not in study["awaited"]:
         return None
-    return {"usable": await usable_data_sets(member, org), "paths": await asyncio.to_thread(offered_paths, folder)}
+    paths = await asyncio.to_thread(offered_paths, request.app.state.folder) if may(request, "server.files") else []
+    return {"usable": await usable_data_sets(member, org), "paths": paths}
 
 
 def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:

@@ -9,7 +9,7 @@ import re
 import pytest
 
 from node.api import Member
-from node.app.folder.web_users import WebUsers
+from node.app.folder.users import Users
 from node.testing.cluster import Cluster
 from tests.members.test_tree_views import COLUMN, start_tree_job
 from tests.members.test_web import dashboard
@@ -114,7 +114,8 @@ async def test_charts_of_every_kind_of_job(open_link, tmp_path):
             assert job(ids[name])["state"] == "done", job(ids[name])["reason"]
 
         # A running job's chart grows in place.
-        link = login.link(WebUsers(m1.folder).issue("alice", read_only=True, valid_s=900))
+        Users(m1.folder).add("alice", ["viewer"])
+        link = login.link(Users(m1.folder).issue("alice", "link", 900))
         alice = await open_link("alice", link)
         page, secure = alice.page, {"aggregation": {"secure": True}}
         ids["secure"] = await start(cluster, file, "A secure job", ["m1", "m2", "m3"], 5_000, {}, **secure)

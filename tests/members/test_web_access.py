@@ -14,19 +14,20 @@ from typer.testing import CliRunner
 
 from node.api.tasks import Tasks, Waiting
 from node.app.folder.settings import SettingsError, Web
-from node.app.folder.web_users import WebUsers
+from node.app.folder.users import Users
 from node.cli.main import lepton
 from node.ledger.contracts.training import JobTerms
-from node.web import actions, guard, pages, server
+from node.web import access_log, actions, guard, pages, server
 from tests.members.test_web import Browser, served
 from tests.tools.proposals import encoded_proposal
 
 PAGES = ("/", "/jobs", "/studies", "/data", "/resources", "/members", "/history", "/history/audit", "/history/blocks/1")
 
 
-async def signed_in(member, login, name, *, read_only=True):
-    browser = Browser(login)
-    browser.link = f"/enter?token={WebUsers(member.folder).issue(name, read_only=read_only, valid_s=600)}"
+async def signed_in(member, login, name, *, read_only=True, roles=()):
+    browser, users = Browser(login), Users(member.folder)
+    users.add(name, roles or ["viewer" if read_only else "admin"])
+    browser.link = f"/enter?token={users.issue(name, 'link', 600)}"
     assert (await browser.open(browser.link))[0] == 200
     return browser
 
@@ -53,7 +54,9 @@ async def raw(browser, request_line):
 @pytest.fixture
 def logged(monkeypatch):
     capture = structlog.testing.LogCapture()
-    monkeypatch.setattr(guard, "log", structlog.wrap_logger(None, [capture], structlog.make_filtering_bound_logger(0)))
+    monkeypatch.setattr(
+        access_log, "log", structlog.wrap_logger(None, [capture], structlog.make_filtering_bound_logger(0))
+    )
     return capture.entries
 
 
@@ -83,7 +86,7 @@ async def test_a_read_only_user_can_change_nothing_and_reaches_no_model_or_new_r
     def with_new_routes(*arguments):
         app = build(*arguments)
         # The second also matches the pattern of a page that read-only users may open.
-        app._full.router.routes[:0] = [Route(path, lambda _: PlainTextResponse("rows")) for path in new_routes]
+        app._app.router.routes[:0] = [Route(path, lambda _: PlainTextResponse("rows")) for path in new_routes]
         return app
 
     new_routes = ("/export", "/jobs/export")
@@ -104,8 +107,8 @@ async def test_a_read_only_user_can_change_nothing_and_reaches_no_model_or_new_r
                 assert status in (403, 404, 405), line
 
         assert (await reader.open(model))[0] == 403
-        assert [(await owner.open(path))[2] for path in new_routes] == ["rows", "rows"]
-        assert (await reader.open("/jobs/export"))[0] == 404
+        assert [(await owner.open(path))[0] for path in new_routes] == [403, 403]
+        assert (await reader.open("/jobs/export"))[0] == 403
         assert member.up.backend.jobs(bytes.fromhex(job))[0]["state"] == "proposed"
         assert (await reader.open(f"/history/transactions/{job}/proof.json"))[0] == 200
 
@@ -145,17 +148,17 @@ async def test_a_cookie_cannot_be_turned_into_another_users():
 async def test_revoking_replacing_or_outliving_a_link_ends_its_sessions_and_streams(monkeypatch):
     monkeypatch.setattr(pages, "FRESH_S", 0.02)
     async with served() as (member, login, owner):
-        users = WebUsers(member.folder)
+        users = Users(member.folder)
         alice, bob, carol, dave, erin = [await signed_in(member, login, name) for name in "abcde"]
 
         async with raw(alice, "GET /jobs?live") as (_, stream):
             await stream.readuntil(b"No jobs yet")
-            users.revoke("a")
+            users.revoke("a", "link")
             await proposed(member)
             assert b"heart" not in await stream.read()
-        users.issue("b", read_only=False, valid_s=600)
+        users.issue("b", "link", 600)
         file = member.folder.web_users / "c.json"
-        file.write_text(json.dumps(json.loads(file.read_text()) | {"expires_s": 1}))
+        file.write_text(re.sub(r'"expires_s":\d+', '"expires_s":1', file.read_text()))
         (member.folder.web_users / "d.json").write_text("{")
 
         for ended in (alice, bob, carol, dave):
@@ -163,13 +166,13 @@ async def test_revoking_replacing_or_outliving_a_link_ends_its_sessions_and_stre
         assert [(await other.open("/"))[0] for other in (erin, owner)] == [200, 200]
         for name in ("owner", "../x", "", "Alice", "a\n"):
             with pytest.raises(SettingsError, match="user name"):
-                users.issue(name, read_only=True, valid_s=1)
+                users.add(name, ["viewer"])
 
 
 async def test_a_read_only_user_cannot_take_every_connection():
     async with served() as (member, login, owner), AsyncExitStack() as streams:
         reader = await signed_in(member, login, "alice")
-        for _ in range(guard.READER_REQUESTS_MAX):
+        for _ in range(guard.USER_REQUESTS_MAX):
             assert (await streams.enter_async_context(raw(reader, "GET /jobs?live")))[0] == 200
 
         assert [(await browser.open("/"))[0] for browser in (reader, owner)] == [429, 200]

@@ -12,7 +12,7 @@ from node.api import Member
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.settings import Settings, write_settings
-from node.app.folder.web_users import WebUsers
+from node.app.folder.users import Users
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
@@ -152,7 +152,8 @@ async def test_a_restored_member_voids_its_links_and_pauses_until_a_new_block():
         bench = Studies(cluster)
         await bench.start(owners=(M1, M2))
         folder = cluster[M2].folder
-        token = WebUsers(folder).issue("former-user", read_only=False, valid_s=3600)
+        Users(folder).add("former-user", ["admin"])
+        secrets = {kind: Users(folder).issue("former-user", kind, 3600) for kind in ("link", "token")}
         for org in (M2, M3):
             await cluster.kill(org)
         for path in (folder.votes, *folder.root.glob("ledger.sqlite*")):
@@ -163,7 +164,7 @@ async def test_a_restored_member_voids_its_links_and_pauses_until_a_new_block():
         status = (await cluster.restart(M2)).up.backend.status
         await cluster.until(lambda: cluster[M2].height == height)
 
-        assert WebUsers(folder).holder(token) is None
+        assert [Users(folder).holder(*secret) for secret in secrets.items()] == [None, None]
         assert "restored" in status()["paused_because"]
         await cluster.restart(M3)
         await cluster.until(lambda: status()["paused_because"] is None, WAIT_S)

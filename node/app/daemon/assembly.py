@@ -29,8 +29,8 @@ from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.proxy import read_proxy
 from node.app.folder.study_records import StudyRecords
+from node.app.folder.users import Users
 from node.app.folder.vaults import vault_of, write_private
-from node.app.folder.web_users import WebUsers
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.app.jobs.partitions import proposed_participants
 from node.app.tasks.allowlist import Programs, learner_of
@@ -266,7 +266,7 @@ class MemberNode(LedgerNode):
             sync_ledger=self.store.sync,
             on_change=self.training.recheck,
         )
-        users = WebUsers(self._folder)
+        users = Users(self._folder)
         upkeep = ConsentUpkeep(
             self._gate, self.engine.replica, users, self.submitter.tell, self.training.recheck, evict
         )

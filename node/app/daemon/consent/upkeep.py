@@ -8,7 +8,7 @@ from typing import Any, Final
 import structlog
 
 from node.app.daemon.consent.gate import ConsentGate
-from node.app.folder.web_users import WebUsers
+from node.app.folder.users import Users
 from node.base.codec import encode
 from node.base.types import Digest
 from node.engine.capability import Capability
@@ -39,7 +39,7 @@ class ConsentUpkeep(Capability):
 
     gate: ConsentGate
     replica: Replica
-    users: WebUsers
+    users: Users
     tell: Tell
     recheck: Callable[[], None]
     """Makes the engines ask the gate again."""
@@ -50,9 +50,9 @@ class ConsentUpkeep(Capability):
         return {"paused_because": self.gate.why_paused()}
 
     def void_links(self) -> None:
-        """End all dashboard links if the vote log is lost: a backup has those that were revoked since."""
+        """End all links and tokens if the vote log is lost: a backup has those that were revoked since."""
         if self.replica.silence is None and (names := self.users.revoke_all()):
-            log.warning("dashboard links voided after a restore; create new ones with lepton web --user", users=names)
+            log.warning("dashboard links voided after a restore, and tokens too; see lepton user renew", users=names)
 
     async def run(self) -> None:
         had_log = self.replica.silence is not None

@@ -1,0 +1,204 @@
+"""The one table of who may do what, in the dashboard and the API alike. See docs/people.md.
+
+An action is named after its `node.api` method or its page. A route's `name` is its action, for which the guard
+checks the role. If the rule depends on an assignment, or the request has arguments, the handler calls `require`.
+An action without a row is denied to everyone. An admin may do all others.
+"""
+
+import asyncio
+import re
+import tempfile
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+from starlette.requests import Request
+
+from node.api import InvalidArgument, Member
+from node.api.study_choice import current_study, first_version, study_to_query
+from node.app.folder.settings import Folder
+from node.app.folder.users import ROLES, Role, Users
+from node.base.errors import ExplainedError
+from node.operator import Outcome
+from node.web.approvals import usable_data_sets
+from node.web.staging import PREFIX as STAGING_PREFIX
+
+if TYPE_CHECKING:
+    from node.web.sessions import User
+
+Subject = Literal["study", "query", "job", "model"]
+
+
+class Forbidden(ExplainedError):
+    """The user's roles or assignments do not permit an action."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """Who may take an action, besides admins."""
+
+    roles: tuple[Role, ...] = ()
+    assigned: Subject | None = None
+    """Analysts may too, if they are assigned to what the argument of this name refers to."""
+
+
+PUBLIC: Final = frozenset(("static",))
+"""The routes that need no sign-in."""
+_ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
+QUERIES: Final = tuple(f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "glm", "km", "cox"))
+QUERIES_AND_VALIDATION: Final = (*QUERIES, "stats.validate")
+
+_ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
+    # The handlers of these routes require the action that the request names.
+    (_ALL, ("dispatch",)),
+    # The ledger, and this member's status. These change nothing, and return neither data nor model parameters.
+    (_ALL, ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources", "pages.members")),
+    (_ALL, ("pages.history", "ledger.prove_transaction", "ledger.audit", "model_cards.create", "member.status")),
+    (_ALL, ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
+    (_ALL, ("stats.list", "stats.get", "member.whoami")),
+    (Rule(("auditor",)), ("audit.trail",)),
+    # Analysis.
+    (_ANALYST, ("studies.propose", "jobs.propose", "uploads")),
+    (Rule(assigned="study"), ("studies.amend", *QUERIES_AND_VALIDATION)),
+    (Rule(assigned="query"), ("stats.result", "stats.download", "stats.cancel")),
+    (Rule(assigned="job"), ("jobs.continue_from", "jobs.start")),
+    (Rule(assigned="model"), ("models.download", "models.restore")),
+    (Rule(("approver",), "job"), ("jobs.withdraw", "jobs.stop", "programs.get")),
+    # This member's own metrics of a job, and the feature importances of its model.
+    (Rule(("viewer", "auditor", "approver"), "job"), ("jobs.metrics",)),
+    # Decisions.
+    (_APPROVER, ("member.waiting", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw")),
+    (_APPROVER, ("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave")),
+    (_APPROVER, ("requests.refuse", "requests.revoke", "agreements.withdraw", "data.choices")),
+    (_APPROVER, ("programs.allow", "privacy.charge_summary")),
+    # Notes on this member's data, which may quote it.
+    (_APPROVER, ("data.notes",)),
+    # Paths on the server; logs and errors, which may quote rows; job files that the server itself builds and runs.
+    (_ADMIN, ("server.files", "jobs.logs", "jobs.build")),
+    (_ADMIN, ("studies.allow_without",)),
+    (_ADMIN, ("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
+    (_ADMIN, ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
+    (_ADMIN, ("resources.lease", "resources.release", "tasks.stop", "tasks.review")),
+    (_ADMIN, ("network.invite", "network.admit", "network.support", "network.withdraw")),
+    (_ADMIN, ("network.suspend", "network.remove")),
+)
+PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, actions in _ROWS for action in actions}
+ARGUMENTS: Final = {"data": "server.files", "allow_without_me": "studies.allow_without"}
+"""Arguments that are an action of their own, whichever method takes them."""
+PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
+    "studies.propose": "study",
+    "jobs.propose": "job",
+    "jobs.continue_from": "job",
+}
+
+
+def allows(roles: Collection[Role], action: str, *, is_assigned: bool = False) -> bool:
+    """Whether the table gives an action to one of these roles."""
+    if (rule := PERMISSIONS.get(action)) is None:
+        return False
+    permitted = {"admin", *rule.roles, *(("analyst",) if is_assigned and rule.assigned else ())}
+    return not permitted.isdisjoint(roles)
+
+
+def require_role(request: Request, action: str) -> "User":
+    """Only the first step of `require`, for the guard, which does not know the arguments. Raises `Forbidden`."""
+    user: User | None = request.state.user
+    request.state.action = action
+    if user is None or not user.may(action, is_assigned=True):
+        raise Forbidden(_needed(action))
+    return user
+
+
+async def require(request: Request, action: str, arguments: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """Check the request's action with its arguments, in which only an upload may be a `Path`.
+
+    Returns the arguments to use: if an assignment was needed, they have the full id of what was checked.
+    Raises `Forbidden`, and `InvalidArgument` if an id matches nothing.
+    """
+    user, member, checked = require_role(request, action), request.app.state.member, dict(arguments or {})
+    for name, needed in ARGUMENTS.items():
+        if checked.get(name) and not user.may(needed):
+            raise Forbidden(f"Only an admin may use the option {name.replace('_', '-')}.")
+    if not user.may("server.files"):
+        if checked.get("file") is not None and not isinstance(checked["file"], Path):
+            raise Forbidden("Upload the file. Only an admin may name a file on the server.")
+        if "which" in checked:
+            # For an admin, this may also be a program's path.
+            checked["which"] = (await member.jobs.get(str(checked["which"])))["id"]
+        if checked.get("data_set"):
+            await _require_registered(member, str(checked["data_set"]))
+    if not user.may(action) and (subject := PERMISSIONS[action].assigned):
+        given = str(checked.get(subject) or "") or await _default(request, action, subject)
+        checked[subject], assignment = await _resolve(member, subject, given)
+        if assignment not in user.studies:
+            kind = "job" if subject in ("job", "model") else "study"
+            raise Forbidden(
+                f"You are not assigned to this {kind}. An admin can run: lepton user assign {user.name} --{kind} "
+                f"{assignment[:8]}"
+            )
+    return checked
+
+
+async def is_assigned(request: Request, subject: Subject, id_: str) -> bool:
+    """Whether the request's user is assigned to a job, or to any version of a study or of a query's study."""
+    user: User = request.state.user
+    return bool(user.studies) and (await _resolve(request.app.state.member, subject, id_))[1] in user.studies
+
+
+async def assign_proposer(request: Request, action: str, outcome: Outcome) -> None:
+    """After any action, assign an analyst to the study or job that it proposed, even if that is not in a block yet."""
+    user: User = request.state.user
+    if action in PROPOSALS and "analyst" in user.roles and (outcome.accepted or not outcome.final):
+        users = Users(Folder(request.app.state.folder))
+        await asyncio.to_thread(users.assign, user.name, PROPOSALS[action], outcome.id)
+
+
+def without_paths(request: Request, text: str) -> str:
+    """An error or a notice for the request's user. Only admins learn where the server keeps its files."""
+    user: User | None = request.state.user
+    if user is not None and user.may("server.files"):
+        return text
+    folder: Path = request.app.state.folder
+    text = re.sub(rf"{re.escape(tempfile.gettempdir())}/{STAGING_PREFIX}\w+/", "", text)
+    roots = "|".join(re.escape(str(root)) for root in (folder.resolve(), folder.absolute()))
+    return re.sub(rf"({roots})(/\S*[^\s.,:;)'\"])?", "[a path on the server]", text)
+
+
+def _needed(action: str) -> str:
+    roles = [role for role in ROLES if allows((role,), action, is_assigned=True)]
+    return f"This needs the role {' or '.join(roles)}. Nothing was changed." if roles else "Nobody may do this."
+
+
+async def _resolve(member: Member, subject: Subject, given: str) -> tuple[str, str]:
+    """The argument with a full id, and the id by which analysts are assigned to it."""
+    if subject in ("job", "model"):
+        job, slash, training_round = given.partition("/") if subject == "model" else (given, "", "")
+        if slash and not training_round.isdecimal():
+            raise InvalidArgument("name a model as JOB or JOB/ROUND")
+        id_ = (await member.jobs.get(job))["id"]
+        return id_ + slash + training_round, id_
+    query = await member.stats.get(given) if subject == "query" else None
+    study = await member.studies.get(given if query is None else query["study"])
+    return (query or study)["id"], await first_version(study, member.studies.get)
+
+
+async def _default(request: Request, action: str, subject: Subject) -> str:
+    """The study that an analyst means if it names none: the only one of its own."""
+    if subject != "study":
+        raise InvalidArgument(f"specify the {subject}")
+    member, user = request.app.state.member, request.state.user
+    own = [study for study in await member.studies.list() if await is_assigned(request, "study", study["id"])]
+    if not own:
+        raise Forbidden(
+            f"You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user.name} "
+            "--study ID"
+        )
+    choose = study_to_query if action in QUERIES_AND_VALIDATION else current_study
+    return choose(own, (await member.status())["org"])
+
+
+async def _require_registered(member: Member, data_set: str) -> None:
+    org, name = (await member.status())["org"], data_set.partition("@")[0]
+    if (name if "/" in name else f"{org}/{name}") not in await usable_data_sets(member, org):
+        raise Forbidden("Choose a data set that an admin has registered.")
