@@ -3,6 +3,7 @@
 import time
 from collections.abc import Sequence
 
+from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
@@ -82,11 +83,12 @@ class Agreements:
         session.confirm(Question(_terms_rows(terms)))
         return await session.submit("agreements", "draft", terms)
 
-    async def sign(self, agreement: str) -> Outcome:
-        """Sign an agreement that names this organisation as a party."""
+    async def sign(self, agreement: str, *, comment: str = "") -> Outcome:
+        """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail."""
         details = await self.get(agreement)
         self._session.confirm(Question((*agreement_rows(details), ("action", "sign this agreement"))))
-        return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
+        with commenting(comment):
+            return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
 
     async def withdraw(self, agreement: str, why: str = "") -> Outcome:
         """Terminate an agreement immediately for all parties, even if this member hasn't signed it."""

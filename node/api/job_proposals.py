@@ -8,11 +8,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from node.api.about import confirm_about
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
 from node.authoring.files.jobfile import JobFile, JobFileError, JobProposal, check_document, read_job_file, with_program
 from node.learning.spec.job import JobSpec
+from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.operator import Outcome
 
@@ -73,6 +75,7 @@ async def publish(
     if spec.program is not None and not spec.recipe.follows_pytorch:
         session.say(OLDER_TRAINING_NOTE)
     call = proposal.call(protocol)
+    confirm_about(session, texts_of(proposal.options.about))
     await run_in_thread(store)
     outcome = await session.send("training", *call)
     return replace(outcome, notes=(*proposal.notes, *outcome.notes))

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
+from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
@@ -323,6 +324,7 @@ class Jobs:
         real: Sequence[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        comment: str = "",
     ) -> Outcome:
         """Approve a job and select the data to train on. The rows stay with this member.
 
@@ -342,6 +344,7 @@ class Jobs:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             unit: The privacy unit of another member's job, to confirm that it identifies a person in this data.
                 Required unless the data set's privacy budget or `[egress]` names it.
+            comment: A comment for this member's audit trail and its second approver.
 
         Raises:
             InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
@@ -360,7 +363,7 @@ class Jobs:
         grant_id = parse_digest(basis, "request") if basis else b""
         full_name = session.full_name(data_set) if data_set else ""
         await fetch_shared_files(session, id_)
-        with ExitStack() as stack:
+        with commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
             rows = await run_in_thread(lambda: stack.enter_context(readable))

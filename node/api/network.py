@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.api import joining
+from node.api.about import confirm_about
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
@@ -18,6 +19,8 @@ from node.common.versions import installed_cel_version
 from node.edge.storage import read_card
 from node.ledger import protocol
 from node.ledger.contracts import membership
+from node.ledger.contracts.about import ABOUT_SINCE
+from node.ledger.contracts.membership.contacts import Contact, why_not_contact
 from node.operator import Outcome, topics
 from node.operator.shapes import Status
 
@@ -186,6 +189,18 @@ class Network:
         """Leave the network. Rejoining requires a new admission vote."""
         self._session.confirm(Question(words="Leave the network? To rejoin, the members must admit you again."))
         return await self._session.submit(membership.NAME, "leave", membership.Leave())
+
+    async def publish_contact(self, contact: str) -> Outcome:
+        """Tell the other members how to reach this one's people, after confirmation. An empty text removes that.
+
+        Earlier blocks keep the text for ever. Needs protocol version 4.
+        """
+        if why := why_not_contact(contact := contact.strip()):
+            raise InvalidArgument(why)
+        if (await self._session.client.status())["protocol"] < ABOUT_SINCE:
+            raise InvalidArgument(f"a contact needs protocol version {ABOUT_SINCE}; first run: lepton network upgrade")
+        confirm_about(self._session, {"contact": contact} if contact else {})
+        return await self._session.submit(membership.NAME, "contact", Contact(contact))
 
     async def _vote(self, motion: membership.Motion) -> Vote:
         if isinstance(motion, membership.Upgrade):

@@ -1,5 +1,6 @@
 """Requests for access to data sets, and the owners' decisions."""
 
+from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
@@ -67,14 +68,16 @@ class Requests:
         session.confirm(Question(tuple(rows)))
         return await session.submit("access", "request", call)
 
-    async def grant(self, request: str) -> Outcome:
+    async def grant(self, request: str, *, comment: str = "") -> Outcome:
         """Grant a request for a data set of this member.
 
         A `download` or `train` grant lets the requester copy the raw data: it can fetch the data set and its key.
+        `comment` goes to this member's audit trail.
         """
         details = await self.get(request)
         id_ = self._confirm_and_get_id(details, "grant this request", ("effect", grant_effect(details)))
-        outcome = await self._session.submit("access", "grant", access.Grant(id_))
+        with commenting(comment):
+            outcome = await self._session.submit("access", "grant", access.Grant(id_))
         if parse_operation(details["operation"]) in access.ROW_OPERATIONS:
             await note_withheld_key(self._session, details["data"], details["requester"])
         return outcome

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.analytics.data.choices import parse_choices
+from node.api.about import confirm_about
+from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
@@ -18,9 +20,11 @@ from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, plan_of, short
 from node.app.admin.open_studies import OPEN, awaiting_approval
+from node.authoring.files.about_table import TOO_NEW
 from node.base.types import OrgId
 from node.ledger.contracts import studies
-from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.ledger.contracts.about import ABOUT_SINCE, About, texts_of
+from node.operator import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
 
 if TYPE_CHECKING:
     from node.authoring.files.studyfile import StudyFile
@@ -108,12 +112,13 @@ class Studies:
         """
         from node.authoring.files.studyfile import read_study_file
 
-        terms = await self._terms(await run_in_thread(partial(read_study_file, Path(file))), None)
-        return await self._session.submit(studies.CONTRACT, "propose", terms)
+        study = await run_in_thread(partial(read_study_file, Path(file)))
+        return await self._propose(await self._terms(study, None), study.about.terms, {})
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
         options.pop("allow_without_me", None)
+        options.pop("comment", None)
         async with self._approval(study, data, **options) as (review, _):
             return review
 
@@ -133,6 +138,7 @@ class Studies:
         trim_cohorts: bool | None = None,
         include: Sequence[str] = (),
         allow_without_me: bool = False,
+        comment: str = "",
     ) -> Outcome:
         """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
 
@@ -155,6 +161,7 @@ class Studies:
             include: Columns that an earlier approval omitted, and that queries may now use.
             allow_without_me: Permanently allow the other owners to query the same tables without this member.
                 Comparing the results reveals its sums, which can be a single row's values. Needs protocol version 4.
+            comment: A comment for this member's audit trail and its second approver.
 
         Raises:
             DaemonRefused: The data doesn't fit the plan, or has a suspected missing code that is neither declared nor
@@ -190,9 +197,10 @@ class Studies:
             allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
             notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
             self._session.confirm(Question(published, "your approval", words=words, notes=notes))
-            outcome = accepted(await submit())
-        if allow_without_me:
-            await self._allow_without(details)
+            with commenting(comment):
+                outcome = accepted(await submit())
+        if allow_without_me and (consent := await self._allow_without(details)).code == AWAITS_SECOND:
+            return replace(outcome, notes=(*outcome.notes, consent.reason))
         return outcome
 
     async def amend(
@@ -249,9 +257,7 @@ class Studies:
         owners = tuple(org for org in base.owners if org not in without)
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
-        amend_plan = partial(
-            amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids
-        )
+        amend_plan = partial(amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
         plan = await run_in_thread(partial(amend_plan, base.plan, k=k))
         notes: Sequence[str] = ()
         if data is not None:
@@ -268,7 +274,7 @@ class Studies:
             if not changed and file is None:
                 raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
-        outcome = await session.submit(studies.CONTRACT, "propose", terms)
+        outcome = await self._propose(terms, base.about.terms, details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
     async def refuse(self, study: str, why: str) -> Outcome:
@@ -327,6 +333,15 @@ class Studies:
         consent = studies.AllowWithout(parse_digest(study["id"], "study"))
         return await self._session.submit(studies.CONTRACT, "allow-without", consent)
 
+    async def _propose(self, terms: studies.StudyTerms, about: About | None, published: dict[str, str]) -> Outcome:
+        """`published` is the `about` of the study that the terms amend."""
+        if about is None:
+            return await self._session.submit(studies.CONTRACT, "propose", terms)
+        confirm_about(
+            self._session, {name: text for name, text in texts_of(about).items() if published.get(name) != text}
+        )
+        return await self._session.submit(studies.CONTRACT, "propose-described", studies.DescribedTerms(terms, about))
+
     async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
         session = self._session
         if (protocol := (await session.client.status())["protocol"]) < studies.STUDIES_SINCE:
@@ -335,6 +350,8 @@ class Studies:
             )
         if problem := study.plan.why_too_new(protocol):
             raise InvalidArgument(problem)
+        if study.about.terms is not None and protocol < ABOUT_SINCE:
+            raise InvalidArgument(TOO_NEW)
         members = [OrgId(org) for org in await session.require_members([*study.owners, *study.analysts])]
         terms = study.terms(members, session.settings.org_id, None if amends is None else parse_digest(amends, "study"))
         if refusal := studies.why_not_terms(terms, members, time_ms=time.time_ns() // 1_000_000):
@@ -412,7 +429,8 @@ def _file_of(study: Study) -> "StudyFile":
             study["quota"],
             study["expires_ms"],
             encode_plan(plan_of(study)),
-        )
+        ),
+        study.get("about"),
     )
 
 

@@ -10,6 +10,7 @@ from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
 from node.api.study_choice import short
+from node.authoring.files.about_table import about_rows
 from node.common.timestamps import iso
 from node.common.units import counted
 
@@ -54,6 +55,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
     rows = [
         ("id", study["id"]),
         ("purpose", study["purpose"]),
+        *about_rows(study.get("about", {})),
         ("state", ": ".join(filter(None, [study["state"], study["reason"]]))),
         ("waiting for", ", ".join(study["awaited"])),
         ("amends", short(study["amends"] or "")),
@@ -90,8 +92,10 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
 def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
     """What an amendment changes outside the plan."""
     before, after = (dict(term_rows({**study, "sites": {}, "used": 0})) for study in (old, new))
-    labels = ("purpose", "data owners", "analysts", "automatic queries", "quota", "expires")
-    return [(label, f"{after[label]} (was: {before[label]})") for label in labels if before[label] != after[label]]
+    labels: tuple[str, ...] = ("purpose", "data owners", "analysts", "automatic queries", "quota", "expires")
+    labels += tuple(label for label, _ in about_rows(old.get("about", {}) | new.get("about", {})))
+    texts = ((label, before.get(label, "none"), after.get(label, "none")) for label in labels)
+    return [(label, f"{text} (was: {earlier})") for label, earlier, text in texts if earlier != text]
 
 
 def _owner(study: Study, org: str) -> str:

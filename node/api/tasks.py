@@ -6,18 +6,22 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
+from node.api.approvals import commenting
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
+from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
+from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.types import Digest, data_owner
 from node.common.units import counted
 from node.engine.tasks import TaskStore
-from node.ledger.contracts.tasks import Stop
+from node.ledger.contracts.tasks import RangeId, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
-from node.operator import Outcome, topics
+from node.operator import DaemonRefused, OperatorRefusal, Outcome, topics
 from node.operator.compute_shapes import LedgerTask
+from node.programs.extra_files import digest_of
 
 _BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
 """The Hangul fillers, which count as letters."""
@@ -139,12 +143,50 @@ class Tasks:
             if held_range.task.hex().startswith(task)
         ]
 
-    def review(self, task: str, *, release: bool) -> Sequence[Waiting]:
+    def review(self, task: str, *, release: bool, comment: str = "") -> Sequence[Waiting]:
         """Release a task's held results to the member that submitted it, or withhold them, and return them.
+
+        If the release waits for a second approver, the result is empty. `comment` goes to the audit trail.
 
         Raises:
             InvalidArgument: `task` doesn't match exactly one task with held results.
         """
+        held = self._held(task)
+        if not release:
+            approvals = FirstApprovals(Folder(self._session.folder))
+            approvals.drop(lambda first: first.decision.subject == held[0].task, "the results were withheld")
+            for held_range in self._ranges(held[0].task):
+                self._task_store.withhold(held_range)
+            return held
+        with commenting(comment):
+            outcome = self.release(task)
+        for message in () if outcome.accepted else (outcome.reason, *outcome.notes):
+            self._session.say(message)
+        return held if outcome.accepted else []
+
+    def release(self, task: str) -> Outcome:
+        """Like `review` with `release`, but returns whether that took effect. There is no transaction."""
+        id_ = self._held(task)[0].task
+        ranges = self._ranges(id_)
+        content = repr([(held.start, digest_of(self._task_store.held_result(held))) for held in ranges])
+        terms = (("results", f"{counted(len(ranges), 'result')}, listed with the held results"),)
+        decision = Decision(kind="task", subject=id_, title=f"results of task {id_[:8]}", terms=terms, content=content)
+        sign_off = SignOff(Folder(self._session.folder), self._session.settings.approvals.people)
+        try:
+            sign_off.require(decision)
+        except AwaitsSecond as first:
+            return first.outcome
+        except OperatorRefusal as refusal:
+            raise DaemonRefused(str(refusal)) from refusal
+        sign_off.first_approvals.remove(decision)
+        for held_range in ranges:
+            self._task_store.release(held_range)
+        return Outcome(b"", True, 0, True, "", "")
+
+    def _ranges(self, task: str) -> Sequence[RangeId]:
+        return [held_range for held_range in self._task_store.waiting() if held_range.task.hex() == task]
+
+    def _held(self, task: str) -> Sequence[Waiting]:
         held = self.waiting(task)
         if not task or not held:
             raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
@@ -154,9 +196,6 @@ class Tasks:
                 f"more than one task with {task!r} at the start of its id has had results to review; "
                 "for the full ids: lepton task review --json"
             )
-        for held_range in self._task_store.waiting():
-            if held_range.task.hex() == held[0].task:
-                (self._task_store.release if release else self._task_store.withhold)(held_range)
         return held
 
     async def list(self) -> list[Task]:

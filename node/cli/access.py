@@ -9,7 +9,7 @@ import typer
 from node.api.requests import grant_effect
 from node.api.shapes import DataGrant, ListedDataSet, Request
 from node.cli.basics import Json, Yes, console, print_json, print_table
-from node.cli.common import call_member, publish
+from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
@@ -85,7 +85,9 @@ def requests(
     print_truncation_hint(listed, "lepton data requests --data OWNER/NAME")
 
 
-def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Json = False) -> None:
+def grant(
+    context: typer.Context, request: RequestId, comment: Comment = "", yes: Yes = False, json: Json = False
+) -> None:
     """Grant a request for your data set.
 
     A grant for download or train lets the requester fetch the whole data set and its key. With any other operation, the
@@ -93,14 +95,14 @@ def grant(context: typer.Context, request: RequestId, yes: Yes = False, json: Js
 
     Example: lepton data grant 7c01
     """
-    publish(
+    outcome = publish(
         context.obj,
-        lambda member: member.requests.grant(request),
+        lambda member: member.requests.grant(request, comment=comment),
         yes=yes,
         json=json,
         done=f"Granted request {request[:8]}.",
     )
-    if not json:
+    if outcome.accepted and not json:
         granted = call_member(context.obj, lambda member: member.requests.get(request))
         console.print(grant_effect(granted), markup=False, soft_wrap=True)
 

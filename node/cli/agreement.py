@@ -7,7 +7,7 @@ import typer
 
 from node.api.agreements import agreement_rows
 from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table
-from node.cli.common import call_member, publish
+from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
 
@@ -66,7 +66,7 @@ def draft(
         json=json,
         done=lambda outcome: f"Drafted and signed agreement {outcome.id[:16]}.",
     )
-    if not json:
+    if outcome.accepted and not json:
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
         console.print(
             f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: lepton agreement sign {outcome.id[:16]}",
@@ -75,7 +75,9 @@ def draft(
 
 
 @commands.command()
-def sign(context: typer.Context, agreement: AgreementId, yes: Yes = False, json: Json = False) -> None:
+def sign(
+    context: typer.Context, agreement: AgreementId, comment: Comment = "", yes: Yes = False, json: Json = False
+) -> None:
     """Sign an agreement to which you are a party.
 
     The terms are shown before you confirm.
@@ -84,7 +86,7 @@ def sign(context: typer.Context, agreement: AgreementId, yes: Yes = False, json:
     """
     publish(
         context.obj,
-        lambda member: member.agreements.sign(agreement),
+        lambda member: member.agreements.sign(agreement, comment=comment),
         yes=yes,
         json=json,
         done=f"Signed agreement {agreement[:16]}.",

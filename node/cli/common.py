@@ -6,7 +6,7 @@ import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import typer
 
@@ -21,8 +21,13 @@ from node.cli.basics import (
     print_table,
     print_text,
 )
+from node.operator import AWAITS_SECOND
 
 T = TypeVar("T")
+
+Comment = Annotated[
+    str, typer.Option(help="A comment for your audit trail and the second approver. Other members never see it.")
+]
 
 
 def prompt_passphrase() -> str:
@@ -120,9 +125,13 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
         print_note(note)
     if not as_json and outcome.code == PENDING:
         print_text("Stored at this member, and pending on the ledger. While the daemon runs, lepton status lists it.")
+    elif not as_json and outcome.code == AWAITS_SECOND:
+        print_text(f"{outcome.reason} They find it in the dashboard. To list what waits, run: lepton approval list")
     elif not as_json:
         if done:
             print_text(done)
+        if not outcome.transaction:
+            return
         # Scripts read the id from this line.
         receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
         console.print(receipt, style="dim", soft_wrap=True)

@@ -10,7 +10,7 @@ import typer
 from node.api import Member, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder
-from node.cli.common import call_member, publish
+from node.cli.common import Comment, call_member, publish
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.job import JobId
 from node.cli.jobprotections import print_protections, review_approval
@@ -71,6 +71,9 @@ def propose(
             "`start_with`, or all must approve.",
         ),
     ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
+    ] = False,
     json: Json = False,
 ) -> None:
     """Propose a training job.
@@ -93,6 +96,7 @@ def propose(
             patience=patience,
             start_with=start_with,
         ),
+        yes=yes,
         json=json,
         done=lambda outcome: "" if json else _proposal_summary(context.obj, outcome),
     )
@@ -166,6 +170,7 @@ def approve(
             "for another member's job, unless you confirm at the prompt, or a privacy budget or [egress] names it."
         ),
     ] = "",
+    comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -209,6 +214,7 @@ def approve(
             missing=missing or (),
             real=real or (),
             read_as=read_as or (),
+            comment=comment,
         )
         return replace(outcome, notes=tuple(note for note in outcome.notes if note != charge))
 

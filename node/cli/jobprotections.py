@@ -9,6 +9,7 @@ import typer
 
 from node.api import Member
 from node.app.jobs.protections import TOPICS
+from node.authoring.files.about_table import about_rows
 from node.cli.basics import CommandError, print_note, print_table
 from node.cli.boosting import constraint_rows
 from node.cli.common import interruptible
@@ -45,6 +46,8 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     charge = await member.privacy.charge_summary(details["id"], data_set)
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
+    if about := about_rows(details.get("about", {})):
+        print_table(details["name"], ["", ""], about)
     print_protections({**details["protections"], **({"budget": budget} if budget else {})})
     print_waived_protections(details["recipe"])
     if constraints := constraint_rows(JobSpec.from_json(details["recipe"])):

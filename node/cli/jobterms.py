@@ -6,6 +6,7 @@ from typing import Any
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.terms import describe_terms
+from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table
 from node.cli.boosting import activity, constraint_rows
 from node.cli.jobprotections import print_protections, print_waived_protections
@@ -33,6 +34,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
     return [
         ("id", job["id"]),
         ("purpose", job["purpose"]),
+        *about_rows(job.get("about", {})),
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
         ("early start", start_advice(job)),

@@ -49,6 +49,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "schema": (None, "Define and publish table schemas."),
         "agreement": (None, "Draft and sign data use agreements."),
         "contract": (None, "Write rules that decide data access requests automatically."),
+        "approval": (None, "Confirm or discard what waits for a second approver."),
         "privacy": (None, "Limit what training may reveal about your data."),
     },
     "Monitor": {

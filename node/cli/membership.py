@@ -11,7 +11,7 @@ from node.api import Member, NotAccepted
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
 from node.app.folder.settings import Folder
-from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_table, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text
 from node.cli.common import call_member, publish, report
 from node.cli.join import send_card
 from node.edge.storage import read_card, readable_card
@@ -240,6 +240,8 @@ def members(context: typer.Context, json: Json = False) -> None:
     ]
     title = f"Members at height {membership['height']}, quorum {membership['quorum']}"
     print_table(title, ["organisation", "state", "since height", "node key", "TLS expiry"], rows)
+    if contacts := [(m["org"], m["contact"]) for m in membership["members"] if m.get("contact")]:
+        print_table("Contacts", ["organisation", "contact"], contacts)
     _print_motions(membership)
     if membership["waiting"]:
         changes = [(w["org"], w["change"], w["accepted"]) for w in membership["waiting"]]
@@ -251,6 +253,22 @@ def members(context: typer.Context, json: Json = False) -> None:
         ]
         columns = ["organisation", "signed", "height / round", "reported by", "time"]
         print_table("Members that signed conflicting messages", columns, faults)
+
+
+def contact(
+    context: typer.Context,
+    text: Annotated[str, typer.Argument(help='One line of at most 200 characters. "" removes the contact.')],
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Publish how the other members can reach your organisation.
+
+    The text can never be erased from the ledger, so prefer an office to a person. `lepton network members` shows it.
+
+    Example: lepton network contact "Research office, research@north.example"
+    """
+    done = "Published the contact." if text.strip() else "Removed the contact. Earlier blocks still have it."
+    publish(context.obj, lambda member: member.network.publish_contact(text), yes=yes, json=json, done=done)
 
 
 def motions(context: typer.Context, json: Json = False) -> None:

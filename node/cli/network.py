@@ -159,6 +159,7 @@ _PANELS: dict[str, tuple[Callable[..., None], ...]] = {
         membership.remove,
         membership.leave,
     ),
+    "Tell the others": (membership.contact,),
     "Compromised keys": (membership.revoke, membership.replace),
     "Upgrade": (membership.upgrade, membership.adopt),
     "Set up without an invite": (show, sign, install, membership.apply),

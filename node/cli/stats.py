@@ -9,7 +9,7 @@ import typer
 
 from node.api import Member, QueryBlocked, QueryFailed
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_text, sanitize
-from node.cli.common import call_member, publish
+from node.cli.common import Comment, call_member, publish
 from node.cli.draft_options import ReadAs
 
 if TYPE_CHECKING:
@@ -291,6 +291,7 @@ def cancel(context: typer.Context, query: QueryId, json: Json = False) -> None:
 def approve(
     context: typer.Context,
     query: QueryId,
+    comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -301,7 +302,7 @@ def approve(
     Example: lepton stats approve 7d20
     """
     done = f"Approved query {query[:8]}."
-    publish(context.obj, lambda member: member.stats.approve(query), yes=yes, json=json, done=done)
+    publish(context.obj, lambda member: member.stats.approve(query, comment=comment), yes=yes, json=json, done=done)
 
 
 @commands.command()

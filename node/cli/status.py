@@ -79,6 +79,7 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows += [
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]
+    rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
     if paused := status.get("paused_because"):
         rows.append(("data use paused", paused))
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]

@@ -10,7 +10,7 @@ import typer
 from node.api import Member, Outcome
 from node.api.shapes import QuerySummary, Study
 from node.cli.basics import CommandError, Json, Yes, print_json, print_note, print_table, print_text, write_out
-from node.cli.common import call_member, publish, report
+from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
 from node.common.timestamps import iso
@@ -68,7 +68,9 @@ def new(
 def propose(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The study file.")],
-    yes: Annotated[bool, typer.Option("--yes", help="Has no effect: proposing asks for no confirmation.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
+    ] = False,
     json: Json = False,
 ) -> None:
     """Propose a study.
@@ -133,6 +135,7 @@ def approve(
     ] = None,
     read_as: ReadAs = None,
     allow_without_me: AllowWithoutMe = False,
+    comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
@@ -161,6 +164,7 @@ def approve(
         "trim_cohorts": trim_cohorts,
         "include": include or (),
         "allow_without_me": allow_without_me,
+        "comment": comment,
     }
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
@@ -173,7 +177,7 @@ def approve(
     outcome, approved = call_member(context.obj, submit, yes=yes, json=json)
     awaited = ", ".join(approved["awaited"])
     next_step = f"Waiting for: {awaited}." if awaited else "Its analysts can now run: lepton stats count"
-    shown = outcome if yes or json else replace(outcome, notes=())
+    shown = outcome if yes or json or not outcome.accepted else replace(outcome, notes=())
     report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
 
 

@@ -15,7 +15,7 @@ from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
 from node.app.folder.settings import read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize
-from node.cli.common import call_member, publish, report, require_confirmation
+from node.cli.common import Comment, call_member, publish, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
 from node.common.terminal import text_column
 from node.common.units import counted
@@ -144,6 +144,7 @@ def review(
     withhold: Annotated[
         bool, typer.Option("--withhold", help="Do not send the results. The submitter is told that you refused.")
     ] = False,
+    comment: Comment = "",
     json: Json = False,
 ) -> None:
     """Review results computed on your data before they are sent.
@@ -157,8 +158,8 @@ def review(
     """
     if release and withhold:
         raise CommandError("--release and --withhold cannot be used together")
-    tasks = Member(context.obj.dir).tasks
-    held = tasks.review(task, release=release) if release or withhold else tasks.waiting(task)
+    tasks = Member(context.obj.dir, say=print_note).tasks
+    held = tasks.review(task, release=release, comment=comment) if release or withhold else tasks.waiting(task)
     if json:
         print_json([asdict(entry) for entry in held])
         return

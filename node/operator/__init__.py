@@ -3,9 +3,10 @@
 from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.server import OperatorBackend, OperatorServer
-from node.operator.types import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
+from node.operator.types import AWAITS_SECOND, LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 __all__ = [
+    "AWAITS_SECOND",
     "LISTED_MAX",
     "BlockOutcome",
     "DaemonRefused",

@@ -22,6 +22,7 @@ class Actor:
 
     name: str
     via: Literal["command", "dashboard", "api"]
+    is_admin: bool = False
 
 
 ACTOR: ContextVar[Actor | None] = ContextVar("actor", default=None)
@@ -52,7 +53,7 @@ def unix_user() -> Actor:
 
 def to_metadata(actor: Actor) -> tuple[tuple[str, str], ...]:
     """The gRPC metadata that names an actor."""
-    return ((_KEY, json.dumps([actor.name, actor.via])),)
+    return ((_KEY, json.dumps([actor.name, actor.via, actor.is_admin])),)
 
 
 def from_metadata(metadata: Iterable[tuple[str, Any]]) -> Actor:

@@ -15,6 +15,7 @@ from node.base.ownership import whose
 from node.operator.actor import caller, to_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.operator.remarks import remarks_metadata
 from node.operator.shapes import Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
@@ -41,7 +42,7 @@ class _Stub:
         self._methods = operator_pb2_grpc.OperatorStub(channel)  # type: ignore[no-untyped-call]
 
     def __getattr__(self, name: str) -> Any:
-        return partial(getattr(self._methods, name), metadata=to_metadata(caller()))
+        return partial(getattr(self._methods, name), metadata=(*to_metadata(caller()), *remarks_metadata()))
 
 
 class OperatorClient:

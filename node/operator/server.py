@@ -13,6 +13,7 @@ from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
 from node.operator.actor import ACTOR, from_metadata
 from node.operator.data_shapes import Arrival
+from node.operator.remarks import REMARKS, read_remarks
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
@@ -297,6 +298,7 @@ async def _refusals(context: Any) -> AsyncIterator[None]:
     """Act for the caller, and send it the backend's refusal."""
     # Each call has its own task, and so its own context.
     ACTOR.set(from_metadata(context.invocation_metadata()))
+    REMARKS.set(read_remarks(context.invocation_metadata()))
     try:
         yield
     except OperatorRefusal as refusal:

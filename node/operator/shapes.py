@@ -107,6 +107,10 @@ class CapabilityStatus(TypedDict):
     """Warnings about the member's keys."""
     withdrawals: list[dict[str, Any]]
     """The withdrawals of consent that the ledger doesn't have yet, each with `what` and `since_ms`."""
+    approvers: NotRequired[int]
+    """How many people must approve a decision: `[approvals] people`."""
+    first_approvals: NotRequired[list[dict[str, Any]]]
+    """The decisions that wait for a second approver, each with `id`, `kind`, `subject`, `what` and `since_ms`."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
     notification_errors: NotRequired[list[str]]
@@ -224,6 +228,8 @@ class JobOptions(TypedDict):
     """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
     privacy_unit: str | None
     """The column that identifies the persons whom the job protects, or `group_ids`. None for rows."""
+    about: dict[str, str]
+    """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
 
 
 class JobSummary(JobOptions):
@@ -350,6 +356,8 @@ class Standing(Card):
     node_key_in_force: str | None
     tls_until: str
     tls_over: bool
+    contact: str
+    """How to reach its people; empty unless it has published that."""
 
 
 class Motion(TypedDict):

@@ -44,6 +44,8 @@ class StudySummary(TypedDict):
     expires_ms: int
     amends: str | None
     superseded_by: str | None
+    about: dict[str, str]
+    """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
 
 
 class QuerySummary(TypedDict):

@@ -6,6 +6,8 @@ from typing import Any
 
 LISTED_MAX = 200
 """Maximum number of entries in a ledger listing, newest first. A single member can create thousands."""
+AWAITS_SECOND = "second-approver"
+"""The code of an approval that is stored at this member, and has no effect until a second person confirms it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +24,8 @@ class Outcome:
     """Whether the contract accepted it."""
     code: str
     """If it was refused, the code of the refusal, such as `purpose-outside`. `pending` is a withdrawal of consent
-    that is in force at this member, but not in a block yet."""
+    that is in force at this member, but not in a block yet. `second-approver` is an approval that waits for a second
+    person, and has no transaction."""
     reason: str
     """If it was refused, the explanation."""
     notes: tuple[str, ...] = ()

@@ -25,6 +25,7 @@
     DIR/operator.sock    the operator's socket         DIR/daemon.lock     held by the running daemon
     DIR/web.json         address and secret of the running daemon's dashboard
     DIR/web-users/       the dashboard's named users, and the hashes of their links
+    DIR/decisions/       approvals that wait for a second person, and who proposed what
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
     DIR/notifications/   what each destination has received
     DIR/audit/           the audit trail: who did what, and each use of this member's data
@@ -44,6 +45,7 @@ from urllib.parse import unquote
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError, model_validator
 
+from node.app.folder.approval_settings import ApprovalSettings
 from node.app.folder.notification_settings import Notifications
 from node.base.addresses import is_address
 from node.base.config_files import parse_toml, read_config_text
@@ -340,6 +342,7 @@ class Settings(_Strict):
     tracking: Tracking = Tracking()
     compute: Compute = Compute()
     tasks: Tasks = Tasks()
+    approvals: ApprovalSettings = ApprovalSettings()
     web: Web = Web()
     notifications: Notifications = Notifications()
     sources: dict[Annotated[str, AfterValidator(_check_org)], DatabaseSource] = {}
@@ -387,6 +390,7 @@ class Folder:
     inputs = _FolderPath("inputs")
     split_key = _FolderPath("held-out.key")
     approvals = _FolderPath("approvals")
+    decisions = _FolderPath("decisions")
     commitments = _FolderPath("commitments")
     vault = _FolderPath("vault")
     tasks = _FolderPath("tasks")

@@ -5,6 +5,7 @@ from typing import Any, cast
 
 from node.authoring.files.jobfile import FILE_TERMS
 from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
+from node.ledger.contracts.about import about_of, texts_of
 from node.ledger.contracts.training import JobOptions, JobView
 from node.operator import shapes
 
@@ -28,10 +29,13 @@ def terms_as_json(job: JobView) -> _Terms:
 def options_as_json(options: JobOptions) -> shapes.JobOptions:
     """The terms that the proposer chose, and the privacy cost and unit."""
     terms = {name: getattr(options, name) for name in (*FILE_TERMS, "privacy_cost", "privacy_unit")}
-    return cast(shapes.JobOptions, terms | {"aggregation": aggregation_as_json(options.aggregation)})
+    return cast(
+        shapes.JobOptions,
+        terms | {"aggregation": aggregation_as_json(options.aggregation), "about": texts_of(options.about)},
+    )
 
 
 def options_from_json(job: Mapping[str, Any]) -> JobOptions:
     """The terms that the proposer chose. Those that an older daemon doesn't report have their defaults."""
     terms = {name: job[name] for name in FILE_TERMS if name in job}
-    return JobOptions(aggregation_from_json(job["aggregation"]), **terms)
+    return JobOptions(aggregation_from_json(job["aggregation"]), about=about_of(job.get("about", {})), **terms)

@@ -1,11 +1,13 @@
 """What a model's family changes in its job files: where the hyperparameters are, and how rounds are counted."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
 from typing import Any, ClassVar, Final
 
 from node.authoring.files import tree_job
+from node.authoring.files.about_table import AboutTable
 from node.learning.spec.columns import CHECKBOX_SINCE
-from node.learning.spec.families import TREES, Family
+from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.recipe import Recipe, Training
 from node.learning.spec.trees import Trees
@@ -86,3 +88,12 @@ _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}
 def form_of(family: Family) -> JobForm:
     """The form of this family's job files."""
     return _FORMS.get(family, JobForm())
+
+
+def advice_for_unknown(name: str, recipe: Any, known: Iterable[str]) -> str:
+    """Where a field belongs that is not among the `known` ones at the top of a job file."""
+    for table, model in (("recipe", Recipe), ("about", AboutTable), form_of(family_of(recipe)).settings):
+        if name in model.model_fields:
+            return f"it belongs in [{table}]"
+    (closest,) = get_close_matches(name, sorted(known), n=1, cutoff=0)
+    return f"did you mean `{closest}`?"

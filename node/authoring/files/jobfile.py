@@ -4,7 +4,6 @@ import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Annotated, Any, Final, Self
 
@@ -21,8 +20,9 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from node.authoring.files import protection_tables as tables
+from node.authoring.files.about_table import TOO_NEW, AboutTable
 from node.authoring.files.field_errors import explain_fields
-from node.authoring.files.job_forms import form_of
+from node.authoring.files.job_forms import advice_for_unknown, form_of
 from node.authoring.files.program_table import ProgramTable
 from node.base.codec import encode
 from node.base.config_files import parse_json, parse_toml, read_config
@@ -33,8 +33,9 @@ from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
 from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings, Recipe
+from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings
 from node.learning.spec.size import require_size
+from node.ledger.contracts.about import ABOUT_SINCE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.privacy import UNITS_SINCE
@@ -131,6 +132,8 @@ class JobFile(StrictModel):
 
     The proposal copies this table into the recipe on the ledger, together with the number of rounds.
     """
+    about: AboutTable = AboutTable()
+    """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
     members: SkipValidation[dict[str, str] | None] = None
     """Only for `lepton spawn`: the data file of each organisation, in the same folder.
 
@@ -209,7 +212,8 @@ class JobFile(StrictModel):
             job = read_job_file(file) if job is None else _normalized(job)
         warn = warn or (lambda _warning: None)
         for name in sorted(job.keys() - cls.model_fields.keys()):
-            warn(f"{file}: ignoring unknown field `{name}`; {_advice_for_unknown(name, job.get('recipe'))}")
+            advice = advice_for_unknown(name, job.get("recipe"), cls.model_fields)
+            warn(f"{file}: ignoring unknown field `{name}`; {advice}")
         given = {name: value for name, value in overrides.items() if value not in (None, (), [])}
         try:
             parsed = cls.model_validate({**job, **given})
@@ -274,12 +278,13 @@ class JobFile(StrictModel):
         with _blaming(file):
             self._check_participants(count)
         if self.family.is_exact:
-            return JobProposal(terms, exact_options(count), notes)
+            return JobProposal(terms, replace(exact_options(count), about=self.about.terms), notes)
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
-        options = JobOptions(aggregation, privacy_cost=cost, **{name: getattr(self, name) for name in FILE_TERMS})
+        given = {name: getattr(self, name) for name in FILE_TERMS}
+        options = JobOptions(aggregation, privacy_cost=cost, about=self.about.terms, **given)
         refusal = why_not_aggregation(
             aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
         )
@@ -318,16 +323,10 @@ def _blaming(file: Path) -> Iterator[None]:
         raise JobFileError(f"{file}: {error}") from error
 
 
-def _advice_for_unknown(name: str, recipe: Any) -> str:
-    for table, model in (("recipe", Recipe), form_of(family_of(recipe)).settings):
-        if name in model.model_fields:
-            return f"it belongs in [{table}]"
-    (closest,) = get_close_matches(name, sorted(JobFile.model_fields), n=1, cutoff=0)
-    return f"did you mean `{closest}`?"
-
-
 FILE_TERMS: Final = tuple(
-    term.name for term in fields(JobOptions) if term.name in JobFile.model_fields and term.name != "aggregation"
+    term.name
+    for term in fields(JobOptions)
+    if term.name in JobFile.model_fields and term.name not in ("about", "aggregation")
 )
 """The terms that have the same name and value in a job file, on the ledger and in a job's JSON."""
 
@@ -356,12 +355,17 @@ class JobProposal:
         require_size(declared_length(recipe), protocol)
         if problem := form_of(recipe.family).why_too_new(recipe, protocol):
             raise JobFileError(problem)
+        if self.options.about is not None and protocol < ABOUT_SINCE:
+            raise JobFileError(TOO_NEW)
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
                 raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
             exact = replace(
-                exact_options(self.terms.minimum), leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX
+                exact_options(self.terms.minimum),
+                leaf_hash=LeafHash.BLAKE3,
+                leaf_values_max=LEAF_VALUES_MAX,
+                about=self.options.about,
             )
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.privacy_unit is not None and protocol < UNITS_SINCE:

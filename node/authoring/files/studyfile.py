@@ -23,6 +23,7 @@ from node.analytics.spec.plan import (
     encode_plan,
     parse_plan,
 )
+from node.authoring.files.about_table import AboutTable
 from node.authoring.files.schemafile import quoted
 from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
@@ -62,6 +63,9 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 #   time_grid = "30:3600:30"  the times at which survival curves may step
 #   exposure = true           permits offset(log(column))
 # Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are missing, except in a checkbox."""
+_ABOUT = """\
+# To tell approvers who is responsible, add a table [about] with any of investigator, contact, ethics_reference and
+# description. They can never be erased from the ledger, so prefer an office to a person."""
 _COHORTS = """\
 # A query uses one cohort: by default, the one that is complete in its columns and excludes the fewest others.
 # If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:
@@ -111,6 +115,8 @@ class StudyFile(Strict):
     """The number of queries, including blocked ones."""
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
+    about: AboutTable = AboutTable()
+    """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
     plan: Plan
     """Not a key itself: write the plan's keys at the top level."""
 
@@ -138,7 +144,7 @@ def new_study(
     return _validated(terms, draft.plan)
 
 
-def from_terms(terms: StudyTerms) -> StudyFile:
+def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None) -> StudyFile:
     """The file of a study on the ledger. Raises `AnalyticsError` and `StudyFileError`."""
     fields = {
         "name": terms.name,
@@ -147,6 +153,7 @@ def from_terms(terms: StudyTerms) -> StudyFile:
         "analysts": terms.analysts,
         "queries": [kind for kind in KINDS if kind in terms.kinds],
         "quota": terms.quota,
+        "about": dict(about or {}),
         "expires": _EPOCH + datetime.timedelta(days=(terms.expires_ms - 1) // DAY_MS),
     }
     return _validated(fields, decode_plan(terms.plan))
@@ -175,7 +182,7 @@ def read_study_file(path: Path) -> StudyFile:
 
 def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     """The commented file. `read_study_file` returns the same study for it."""
-    values = study.model_dump(exclude={"plan"}) | study.plan.model_dump(include={"k", "per_site_rules"})
+    values = study.model_dump(exclude={"plan", "about"}) | study.plan.model_dump(include={"k", "per_site_rules"})
     blocks = [_TERMS.format_map({key: _value(value) for key, value in values.items()})]
     for name, column in study.plan.columns.items():
         comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
@@ -185,6 +192,8 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
         lines = [line for name, why in draft.left_out.items() for line in _comment(f"Left out {name!r}: {why}")]
         blocks.append("\n".join(lines))
     cohorts = [f"{_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
+    about = [f"{key} = {quoted(text)}" for key, text in study.about.model_dump(exclude_defaults=True).items()]
+    blocks.append("\n".join(["[about]", *about]) if about else _ABOUT)
     return "\n\n".join([*blocks, "\n".join([_COHORTS, *cohorts])]) + "\n"
 
 

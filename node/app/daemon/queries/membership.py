@@ -29,6 +29,7 @@ from node.ledger.contracts.membership import (
     Suspend,
     Upgrade,
 )
+from node.ledger.contracts.membership.contacts import contact_of
 from node.ledger.system import head, quorums
 from node.operator import shapes
 
@@ -96,6 +97,7 @@ def _member(entries: View, members: MemberSet, org: OrgId, status: MemberStatus,
         "votes": in_force is not None,
         "node_key_in_force": None if in_force is None else in_force.hex(),
         "tls_until": iso(status.tls_until_ms),
+        "contact": contact_of(entries, org),
         "tls_over": status.tls_until_ms < time_ms,
     }
 

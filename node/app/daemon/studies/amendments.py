@@ -1,6 +1,7 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import asdict
 from itertools import takewhile
 from typing import Any
 
@@ -13,6 +14,7 @@ from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
+from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 
@@ -188,4 +190,5 @@ def _terms(study: StudyView) -> dict[str, str]:
         "automatic queries": ", ".join(terms.kinds) or "none",
         "quota": f"{terms.quota:,} queries",
         "expires": iso(terms.expires_ms),
+        **{name.replace("_", " "): text or "none" for name, text in asdict(study.about or About()).items()},
     }

@@ -13,6 +13,7 @@ key                              value
 ``certificates/<organisation>``  `Certificates`: the newest, and for a while the previous one
 ``overlap/<time>/<org>``         empty; when the previous certificate stops being valid
 ``key/<organisation>/<hex>``     `KnownKey`: every key of every accepted card, for ever
+``contact/<organisation>``       `Contact`: how to reach its people, if it has published that
 ``motion/<id, hex>``             `OpenMotion`
 ``opened/<time>/<org>/<id>``     empty; when the motion expires, and who opened it
 ``queue/<number>``               `Queued`: an accepted change that is not in force yet
@@ -24,15 +25,17 @@ key                              value
 ``epoch``                        int; incremented whenever the allowed peers, certificates or addresses change
 ===============================  ==================================================================================
 
-Refusals: already-admitted, already-leaving, already-ready, already-revoked, already-supported, bad-card, bad-height,
-bad-signature, bad-version, known, last-member, name-taken, not-a-candidate, not-a-member, not-endorsed,
+Refusals: already-admitted, already-leaving, already-ready, already-revoked, already-supported, bad-card, bad-contact,
+bad-height, bad-signature, bad-version, known, last-member, name-taken, not-a-candidate, not-a-member, not-endorsed,
 not-in-force, not-newer, not-supported, old-card, old-height, revoked-key, rotated-often, rotation-waits, term-over,
 too-many-motions, unknown-height, unknown-key, wrong-root.
 """
 
+from node.ledger.contracts.about import ABOUT_SINCE
 from node.ledger.contracts.contract import Contract, Method
 from node.ledger.contracts.membership.cards import add_founder, end_overlaps, present
 from node.ledger.contracts.membership.changes import changes_max, coming_members, take_changes
+from node.ledger.contracts.membership.contacts import Contact, publish_contact
 from node.ledger.contracts.membership.lifecycle import leave, ready, recovered
 from node.ledger.contracts.membership.motions import support, suspend_now, vote, withdraw
 from node.ledger.contracts.membership.store import (
@@ -146,5 +149,6 @@ MEMBERSHIP = Contract(
         "ready": Method(Ready, ready),
         "leave": Method(Leave, leave),
         "recovered": Method(Recovered, recovered),
+        "contact": Method(Contact, publish_contact, since=ABOUT_SINCE),
     },
 )

@@ -10,6 +10,7 @@ key                             value
 ==============================  ====================================================
 ``study/<id>``                  `Study`: terms, state, who approved, queries so far
 ``plan/<id>``                   the plan's bytes
+``about/<id>``                  `About`, if the proposal has one
 ``approval/<id>/<org>``         `Approval`
 ``consents/<id>``               `Consents`, under the id of the first version
 ``listed/all/...``              studies, newest first: `Context.enlist`
@@ -17,9 +18,9 @@ key                             value
 ``listed/queries-<id>/...``     a study's queries
 ==============================  ====================================================
 
-Refusals: already, bad-analysts, bad-expiry, bad-incomplete, bad-kinds, bad-name, bad-owners, bad-plan, bad-purpose,
-bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis, no-consent,
-not-analyst, not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted,
+Refusals: already, bad-about, bad-analysts, bad-expiry, bad-incomplete, bad-kinds, bad-name, bad-owners, bad-plan,
+bad-purpose, bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis,
+no-consent, not-analyst, not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted,
 purpose-outside, quota-spent, superseded, too-many-amendments, too-many-queries, unknown-data, unknown-study.
 """
 
@@ -27,9 +28,18 @@ from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, OrgId
 from node.ledger.contracts import training
+from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.agreements import TERM_MS_MAX
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
-from node.ledger.contracts.studies.methods import allow_without, approve, ask, propose, refuse, withdraw
+from node.ledger.contracts.studies.methods import (
+    allow_without,
+    approve,
+    ask,
+    propose,
+    propose_described,
+    refuse,
+    withdraw,
+)
 from node.ledger.contracts.studies.store import (
     CONTRACT,
     StudyView,
@@ -48,6 +58,7 @@ from node.ledger.contracts.studies.types import (
     Approval,
     Approve,
     Ask,
+    DescribedTerms,
     Refuse,
     StudyEvent,
     StudyState,
@@ -79,12 +90,14 @@ def _examples() -> Examples:
     ended = yield Call("dot", "propose", terms)
     yield Call("ada", "withdraw", Withdraw(ended, ""))
     yield Call("ada", "allow-without", AllowWithout(ended))
+    yield Call("dot", "propose-described", DescribedTerms(terms, About("office", description="a\nb")))
 
 
 STUDIES = Contract(
     CONTRACT,
     {
         "propose": Method(StudyTerms, propose, since=STUDIES_SINCE),
+        "propose-described": Method(DescribedTerms, propose_described, since=ABOUT_SINCE),
         "approve": Method(Approve, approve, since=STUDIES_SINCE),
         "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
         "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
@@ -106,6 +119,7 @@ __all__ = [
     "Approval",
     "Approve",
     "Ask",
+    "DescribedTerms",
     "Refuse",
     "StudyEvent",
     "StudyState",

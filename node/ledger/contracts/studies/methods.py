@@ -5,8 +5,10 @@ from dataclasses import replace
 from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts import training
+from node.ledger.contracts.about import why_not_about
 from node.ledger.contracts.contract import Context, Rejected, require_reason
 from node.ledger.contracts.studies.store import (
+    about_key,
     ancestors,
     approval_key,
     approvals,
@@ -23,6 +25,7 @@ from node.ledger.contracts.studies.types import (
     Approve,
     Ask,
     Consents,
+    DescribedTerms,
     Refuse,
     Study,
     StudyEvent,
@@ -63,6 +66,14 @@ def propose(context: Context, terms: StudyTerms) -> None:
     for org in sorted({context.org, *terms.owners, *terms.analysts}):
         context.enlist(f"of-{org}", id_.hex())
     _emit(context, "proposed", id_, terms.name)
+
+
+def propose_described(context: Context, call: DescribedTerms) -> None:
+    """Propose a study or an amendment, with its investigator, contact, ethics reference and description."""
+    if (why := why_not_about(call.about)) is not None:
+        raise Rejected("bad-about", why)
+    propose(context, call.terms)
+    context.store(about_key(context.transaction), call.about)
 
 
 def approve(context: Context, call: Approve) -> None:

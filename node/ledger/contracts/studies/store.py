@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts import training
+from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies.types import Approval, Consents, Study, StudyState, StudyTerms
 
@@ -41,6 +42,7 @@ class StudyView:
     """The study's first version, which all its amendments share."""
     allow_without: tuple[OrgId, ...]
     """The members that let the others query their tables without them."""
+    about: About | None = None
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -83,6 +85,7 @@ def study(view: View, id_: Digest) -> StudyView | None:
         owners_changed=bool(queried - {owners}),
         origin=origin,
         allow_without=consents(view, origin),
+        about=view.load(About, about_key(id_)),
     )
 
 
@@ -143,6 +146,11 @@ def consents_key(origin: Digest) -> str:
 def study_key(id_: Digest) -> str:
     """The key of a `Study`."""
     return f"study/{id_.hex()}"
+
+
+def about_key(id_: Digest) -> str:
+    """The key of a study's `About`."""
+    return f"about/{id_.hex()}"
 
 
 def plan_key(id_: Digest) -> str:

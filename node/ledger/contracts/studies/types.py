@@ -4,6 +4,7 @@ import enum
 from dataclasses import dataclass
 
 from node.base.types import Digest, Height, OrgId
+from node.ledger.contracts.about import About
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Used
 
 STUDIES_SINCE = 3
@@ -56,6 +57,14 @@ class StudyTerms:
     """The columns, cohorts and disclosure threshold, which the ledger does not interpret."""
     amends: Digest | None = None
     """The study that this one supersedes once all owners have approved it."""
+
+
+@dataclass(frozen=True, slots=True)
+class DescribedTerms:
+    """`propose-described`: like `propose`, and says who is responsible."""
+
+    terms: StudyTerms
+    about: About
 
 
 @dataclass(frozen=True, slots=True)

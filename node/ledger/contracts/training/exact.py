@@ -40,7 +40,7 @@ def exact_options(participants: int, study: Digest | None = None) -> JobOptions:
 def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> None:
     """The part of `propose-job` for exact jobs."""
     count = len(terms.participants or context.members.orgs)
-    required = exact_options(count, options.study)
+    required = replace(exact_options(count, options.study), about=options.about)
     if options != replace(required, leaf_hash=options.leaf_hash, leaf_values_max=options.leaf_values_max):
         raise Rejected(
             "bad-exact",

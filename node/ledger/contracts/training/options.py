@@ -14,6 +14,7 @@ from typing import get_type_hints
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
+from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.leaves import LEAF_VALUES
@@ -54,6 +55,8 @@ class JobOptions:
     """The number of approvals with which the proposer may start the job; None if it needs all."""
     study: Digest | None = None
     """The study of which the job is a query. Only `studies.ask` sets it."""
+    about: About | None = field(default=None, metadata={"since": ABOUT_SINCE})
+    """Who is responsible for the job."""
 
 
 @dataclass(frozen=True, slots=True)

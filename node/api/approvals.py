@@ -1,0 +1,129 @@
+"""Approvals that wait for a second person."""
+
+import builtins
+from collections.abc import Awaitable
+from contextlib import AbstractContextManager
+from typing import TypedDict
+
+from node.api.errors import InvalidArgument
+from node.api.session import Question, Session, accepted, run_in_thread
+from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
+from node.app.folder.settings import Folder
+from node.base.text import is_text
+from node.common.timestamps import iso
+from node.operator import Outcome
+from node.operator.remarks import COMMENT_CHARACTERS_MAX, Remarks, remarking
+
+
+class WaitingApproval(TypedDict):
+    """A decision that one person has approved. Only approvers may see it, because the options may quote the data."""
+
+    id: str
+    kind: str
+    subject: str
+    """The id of the job, study, query, request, agreement or task, if there is one."""
+    what: str
+    first: str
+    """Who approved it."""
+    since_ms: int
+    terms: dict[str, str]
+    """The data and the options."""
+    comment: str
+    notes: list[str]
+
+
+class Approvals:
+    """The second approval under `[approvals] people = 2`. See docs/people.md#two-approvers.
+
+    Methods identify a first approval by its id, by the id of its job, study or other subject, or by a unique prefix.
+
+    Example::
+
+        for waiting in await member.approvals.list():
+            print(waiting["what"], waiting["first"], waiting["terms"])
+        await member.approvals.confirm("5be1")
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._store = FirstApprovals(Folder(session.folder))
+
+    async def list(self) -> builtins.list[WaitingApproval]:
+        """List the decisions that wait for a second approver, oldest first."""
+        return [_document(first) for first in await self._waiting()]
+
+    async def confirm(self, approval: str, *, comment: str = "") -> Outcome:
+        """Approve exactly what the first approver did, after confirmation. `comment` goes to the audit trail.
+
+        Raises:
+            DaemonRefused: You proposed it, or its data has changed since.
+        """
+        first = await self._find(approval)
+        notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
+        self._session.confirm(Question(words=f"Give the second approval to {first.decision.title}?", notes=notes))
+        with commenting(comment, confirms=first.decision.id):
+            return accepted(await self._repeat(first.decision))
+
+    async def discard(self, approval: str) -> WaitingApproval:
+        """Drop a first approval, and return it. Unlike a refusal, this tells the other members nothing."""
+        first = await self._find(approval)
+        await run_in_thread(lambda: self._store.drop(lambda other: other == first, "it was discarded"))
+        return _document(first)
+
+    async def _waiting(self) -> builtins.list[FirstApproval]:
+        ids = {entry["id"] for entry in (await self._session.client.status()).get("first_approvals", ())}
+        return [first for first in await run_in_thread(self._store.all) if first.decision.id in ids]
+
+    async def _find(self, text: str) -> FirstApproval:
+        waiting = await self._waiting() if text else []
+        matches = [one for one in waiting if one.decision.id.startswith(text) or one.decision.subject.startswith(text)]
+        if len(matches) != 1:
+            problem = f"{len(matches)} first approvals match" if matches else "no first approval matches"
+            raise InvalidArgument(f"{problem} {text!r}; to list them: lepton approval list")
+        return matches[0]
+
+    def _repeat(self, decision: Decision) -> Awaitable[Outcome]:
+        client, arguments = self._session.client, dict(decision.arguments)
+        if "payload" in arguments:
+            return client.submit(arguments["contract"], arguments["method"], bytes.fromhex(arguments["payload"]))
+        id_ = bytes.fromhex(decision.subject)
+        if decision.kind == "task":
+            return run_in_thread(lambda: self._release(decision.subject))
+        if decision.kind == "query":
+            return client.approve_query(id_)
+        arguments["basis"] = bytes.fromhex(arguments["basis"])
+        return client.approve(id_, **arguments) if decision.kind == "job" else client.approve_study(id_, **arguments)
+
+    def _release(self, task: str) -> Outcome:
+        from node.api.tasks import Tasks
+
+        return Tasks(self._session).release(task)
+
+
+def commenting(comment: str, *, confirms: str = "") -> AbstractContextManager[None]:
+    """Send a local comment with the approvals in this block. Raises `InvalidArgument`."""
+    comment = comment.replace("\r\n", "\n").strip()
+    if not is_text(comment, COMMENT_CHARACTERS_MAX, lines=True) or comment != comment.encode(errors="replace").decode():
+        raise InvalidArgument(f"a comment has at most {COMMENT_CHARACTERS_MAX:,} characters, and no control characters")
+    return remarking(Remarks(comment, confirms))
+
+
+def described(waiting: WaitingApproval) -> list[tuple[str, str]]:
+    """What the second approver reads, as labels and texts."""
+    rows = [("approved by", f"{waiting['first']}, {iso(waiting['since_ms'])}"), *waiting["terms"].items()]
+    return [(label, text) for label, text in (*rows, ("comment", waiting["comment"])) if text]
+
+
+def _document(first: FirstApproval) -> WaitingApproval:
+    decision = first.decision
+    return {
+        "id": decision.id,
+        "kind": decision.kind,
+        "subject": decision.subject,
+        "what": decision.title,
+        "first": first.name,
+        "since_ms": first.time_ms,
+        "terms": dict(decision.terms),
+        "comment": first.comment,
+        "notes": [*first.notes],
+    }

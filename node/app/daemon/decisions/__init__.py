@@ -1,0 +1,1 @@
+"""Applies `node.app.folder.sign_off` to the operator's calls."""

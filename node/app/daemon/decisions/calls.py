@@ -1,0 +1,137 @@
+"""Finds the decision that a contract call makes, and whether the ledger still waits for it."""
+
+import hashlib
+from typing import Any
+
+from node.app.folder.first_approvals import Decision, Kind
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.common.timestamps import iso
+from node.ledger.audit import payload_of
+from node.ledger.contracts import access, agreements, privacy, sharing, studies, training
+from node.ledger.contracts.access.types import State
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.rules import Deploy, Upgrade
+from node.ledger.system import head
+from node.ml.accounting import epsilon_of
+
+_Terms = tuple[tuple[str, str], ...]
+
+
+def decision_of(state: StateReader, contract: str, method: str, payload: bytes) -> Decision | None:
+    """None if the call lets no data be used or leave."""
+    call = payload_of(contract, method, payload)
+    if (described := _describe(state, method, call)) is None:
+        return None
+    kind, title, terms = described
+    content = hashlib.sha256(f"{contract}.{method}.".encode() + payload).hexdigest()
+    arguments = {"contract": contract, "method": method, "payload": payload.hex()}
+    subject = subject_of(call) or content
+    return Decision(kind=kind, subject=subject, title=title, terms=terms, content=content, arguments=arguments)
+
+
+def titled(kind: str, id_: bytes, name: str) -> str:
+    """Such as `study 5be1c0de (Heart disease)`."""
+    return f"{kind} {id_.hex()[:8]}" + (name and f" ({name})")
+
+
+def subject_of(call: Any) -> str:
+    """What a decision shares with the calls that take it back; empty if there are none."""
+    call = call.budget if isinstance(call, privacy.SetPersonBudget) else call
+    for field in ("job", "study", "request", "agreement", "task"):
+        if isinstance(id_ := getattr(call, field, None), bytes):
+            return id_.hex()
+    names = (getattr(call, field, None) for field in ("data", "recipient"))
+    return " ".join(name for name in names if isinstance(name, str))
+
+
+def is_open(state: StateReader, org: OrgId, decision: Decision) -> bool:
+    """Whether a second approval could still take effect."""
+    is_draft = decision.subject == decision.content
+    if is_draft or decision.kind not in ("job", "query", "study", "grant", "agreement"):
+        return True
+    id_, time_ms = Digest(bytes.fromhex(decision.subject)), head(state).time_ms
+    if decision.kind == "study":
+        study = studies.study(view(state, studies.CONTRACT), id_)
+        return study is not None and org in study.waiting_for and not study.is_expired(time_ms)
+    if decision.kind == "grant":
+        request = access.store.request(view(state, access.NAME), id_)
+        return request is not None and request.state is State.WAITING
+    if decision.kind == "agreement":
+        record = agreements.agreement(view(state, agreements.NAME), id_)
+        is_current = record is not None and record.withdrawn is None and time_ms < record.terms.expires_ms
+        return is_current and record is not None and org in record.missing
+    job = training.job(view(state, training.CONTRACT), id_)
+    is_proposed = job is not None and job.state is training.JobState.PROPOSED and org in job.terms.participants
+    return is_proposed and job is not None and all(approval.org != org for approval in job.approvals)
+
+
+def _describe(state: StateReader, method: str, call: Any) -> tuple[Kind, str, _Terms] | None:
+    match call:
+        case training.Approve():
+            job = training.job(view(state, training.CONTRACT), call.job)
+            kind: Kind = "job" if job is None or job.study is None else "query"
+            return kind, titled(kind, call.job, "" if job is None else job.name), _commitment(call)
+        case studies.Approve():
+            return "study", titled("study", call.study, ""), _commitment(call)
+        case studies.AllowWithout():
+            effect = "Permanent. Comparing results reveals this member's sums, which can be a single row's values."
+            title = f"queries without this member in {titled('study', call.study, '')}"
+            return "allow-without", title, (("effect", effect),)
+        case access.Grant():
+            return "grant", titled("request", call.request, ""), _request(state, call.request)
+        case sharing.Authorize():
+            effect = f"{call.recipient} can fetch the whole data set and its key, for any use."
+            return "authorization", f"access for {call.recipient}", (("data", call.data), ("effect", effect))
+        case agreements.Terms():
+            return "agreement", f"new agreement ({call.title})", _agreement(call)
+        case agreements.Sign():
+            record = agreements.agreement(view(state, agreements.NAME), call.agreement)
+            title = titled("agreement", call.agreement, "" if record is None else record.terms.title)
+            return "agreement", title, () if record is None else _agreement(record.terms)
+        case privacy.KeyRelease() if method == "release-key":
+            effect = f"With a grant, {call.recipient} can fetch the rows, and the budget cannot bind it."
+            return "key", f"key release to {call.recipient}", (("data", call.data), ("effect", effect))
+        case privacy.RemoveBudget():
+            return "budget", "removal of a privacy budget", (("data", call.data),)
+        case privacy.SetBudget():
+            return _larger_budget(state, call, privacy.unit_of(state, call.data))
+        case privacy.SetPersonBudget():
+            return _larger_budget(state, call.budget, call.unit)
+        case Deploy() | Upgrade():
+            terms = (("effect", "It grants requests without a person."), ("rules", repr(call.rules)))
+            return "contract", f"access contract {call.rules.name}", terms
+    return None
+
+
+def _commitment(call: training.Approve | studies.Approve) -> _Terms:
+    used = ", ".join(f"{each.data} version {each.version}" for each in call.used)
+    return ("data sets", used or "none"), ("fingerprint", call.data.hex()), ("rows", f"{call.rows:,}")
+
+
+def _request(state: StateReader, id_: Digest) -> _Terms:
+    if (request := access.store.request(view(state, access.NAME), id_)) is None:
+        return ()
+    use = f"{request.operation.name.lower()} by {request.requester}"
+    return ("data", request.data), ("use", use), ("purpose", request.purpose)
+
+
+def _agreement(terms: agreements.Terms) -> _Terms:
+    return (
+        ("parties", ", ".join(terms.parties)),
+        ("data sets", ", ".join(terms.data)),
+        ("purposes", "; ".join(terms.purposes)),
+        ("operations", ", ".join(operation.name.lower() for operation in terms.operations)),
+        ("until", iso(terms.expires_ms)),
+        ("conditions", terms.conditions),
+    )
+
+
+def _larger_budget(state: StateReader, call: privacy.SetBudget, unit: str | None) -> tuple[Kind, str, _Terms] | None:
+    """A first budget, or a smaller one, only restricts."""
+    old = privacy.budget(state, call.data)
+    if old is None or (call.limit <= old.limit and unit == privacy.unit_of(state, call.data)):
+        return None
+    before, after = (f"ε = {epsilon_of(min(limit, privacy.LIMIT_MAX)):.3g}" for limit in (old.limit, call.limit))
+    terms = (("data", call.data), ("budget", f"{after} per {unit or 'row'} instead of {before}, at the default δ"))
+    return "budget", "change of a privacy budget", terms

@@ -1,0 +1,132 @@
+"""Submits the operator's transactions, except for decisions that lack an approver."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from node.app.daemon.consent.delivery import Withdrawals
+from node.app.daemon.decisions.calls import decision_of, is_open, subject_of
+from node.app.daemon.transactions import Transactions
+from node.app.folder.first_approvals import Decision, FirstApproval
+from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
+from node.app.folder.withdrawals import withdrawal_of
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.engine.capability import Capability
+from node.engine.loop import SubmissionRefused
+from node.ledger.audit import payload_of
+from node.operator import OperatorRefusal, Outcome
+from node.operator.actor import caller
+
+APPROVAL_WAIT_S = 60.0
+
+
+@dataclass(frozen=True, eq=False)
+class DecisionGate(Capability):
+    """Methods raise `OperatorRefusal`."""
+
+    org: OrgId
+    state: StateReader
+    sign_off: SignOff
+    transactions: Transactions
+    withdrawals: Withdrawals
+
+    def status(self) -> Mapping[str, Any]:
+        waiting = self.sign_off.first_approvals.all() if self.sign_off.needs_two else []
+        listed = [_summary(first) for first in waiting if is_open(self.state, self.org, first.decision)]
+        return {"approvers": 2 if self.sign_off.needs_two else 1, "first_approvals": listed}
+
+    async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
+        """Sign and send any transaction; with `wait_s`, wait for its block."""
+        if (held := self._hold(contract, method, payload)) is not None:
+            return held
+        if (withdrawal := withdrawal_of(contract, method, payload)) is not None:
+            return await self.withdrawals.submit(withdrawal, wait_s)
+        if not _is_proposal(contract, method):
+            return await self.transactions.submit(contract, method, payload, wait_s)
+        # A caller that hangs up must not leave a proposal without its proposer.
+        outcome = await asyncio.shield(self._propose(contract, method, payload))
+        id_ = Digest(outcome.transaction)
+        return outcome if wait_s is None else await self.transactions.wait(id_, contract, method, payload, wait_s)
+
+    async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
+        """Sign and send transactions without waiting for a block."""
+        held: list[Outcome | None] = []
+        for call in calls:
+            try:
+                held.append(self._hold(*call))
+            except OperatorRefusal as refusal:
+                held.append(Outcome(b"", False, 0, False, "not-approved", str(refusal)))
+        free = [call for call, outcome in zip(calls, held, strict=True) if outcome is None]
+        sent = iter(await asyncio.shield(self._send_many(free)) if free else ())
+        return [outcome or next(sent) for outcome in held]
+
+    async def submit_approved(self, subject: bytes, contract: str, method: str, payload: bytes) -> Outcome:
+        """Submit the approval of a job, study or query that has passed `SignOff.require`, and wait for its block."""
+        outcome = await self.transactions.submit(contract, method, payload, APPROVAL_WAIT_S)
+        for first in self.sign_off.first_approvals.all():
+            if first.decision.subject == subject.hex() and first.decision.kind != "allow-without":
+                self.sign_off.first_approvals.remove(first.decision)
+        return outcome
+
+    def _hold(self, contract: str, method: str, payload: bytes) -> Outcome | None:
+        """The outcome of a call that waits for a second person; None if it may be sent."""
+        approvals = self.sign_off.first_approvals
+        if (decision := decision_of(self.state, contract, method, payload)) is not None:
+            approvals.drop(lambda first: not self._is_open(first.decision), "it has ended", by_daemon=True)
+            if self.sign_off.needs_two and not self._is_open(decision):
+                raise OperatorRefusal(f"{decision.title} does not wait for this member's approval")
+            try:
+                self.sign_off.require(decision)
+            except AwaitsSecond as first:
+                return first.outcome
+            approvals.remove(decision)
+        elif withdrawal_of(contract, method, payload) is not None:
+            subject = subject_of(payload_of(contract, method, payload))
+            approvals.drop(lambda first: first.decision.subject == subject, "it was refused or withdrawn")
+        return None
+
+    def _is_open(self, decision: Decision) -> bool:
+        return is_open(self.state, self.org, decision)
+
+    async def _propose(self, contract: str, method: str, payload: bytes) -> Outcome:
+        outcome = await self.transactions.submit(contract, method, payload, None)
+        self._remember_proposer(outcome.transaction)
+        return outcome
+
+    async def _send_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
+        try:
+            results = await self.transactions.submitter.submit_many(calls)
+        except SubmissionRefused as refused:
+            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
+        for (contract, method, _), result in zip(calls, results, strict=True):
+            if _is_proposal(contract, method) and not isinstance(result, SubmissionRefused):
+                self._remember_proposer(result)
+        return [
+            Outcome(b"", False, 0, False, result.code, str(result))
+            if isinstance(result, SubmissionRefused)
+            else Outcome(result, False, 0, False, "", "")
+            for result in results
+        ]
+
+    def _remember_proposer(self, transaction: bytes) -> None:
+        """Not in a thread: nobody may approve the proposal before this write."""
+        try:
+            self.sign_off.proposers.put(transaction, person_of(caller()))
+        except OSError as error:
+            raise OperatorRefusal(
+                f"{transaction.hex()[:16]} was proposed, but its proposer cannot be stored ({error}); withdraw it"
+            ) from error
+
+
+def _is_proposal(contract: str, method: str) -> bool:
+    is_work = contract in ("training", "studies") and method.startswith(("propose", "ask"))
+    return is_work or (contract, method) == ("access", "request")
+
+
+def _summary(first: FirstApproval) -> dict[str, Any]:
+    """Without the person, the terms and the comment, because every role reads the status."""
+    decision = first.decision
+    fields = {"id": decision.id, "kind": decision.kind, "subject": decision.subject, "what": decision.title}
+    return {**fields, "since_ms": first.time_ms}

@@ -1,0 +1,141 @@
+"""The files in `DIR/decisions/`: approvals that wait for a second person, and who proposed what."""
+
+import hashlib
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, Literal
+
+from pydantic import BaseModel
+
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.settings import Folder
+from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.edge.storage.files import sync_folder
+from node.operator.actor import caller
+
+Kind = Literal[
+    "job", "study", "query", "allow-without", "grant", "authorization", "agreement", "key", "budget", "contract", "task"
+]
+SERVER: Final = ""
+"""The person behind every command and every link without a name."""
+
+
+class Decision(BaseModel, frozen=True):
+    """Something that lets this member's data be used, or leave."""
+
+    kind: Kind
+    subject: str
+    """The id of the job, study, query, request, agreement or task, or else the names that the decision concerns."""
+    title: str
+    terms: tuple[tuple[str, str], ...] = ()
+    """The data and the options, as labels and texts. They may quote the data."""
+    content: str = ""
+    """A digest of whatever else both approvers must agree on."""
+    arguments: dict[str, Any] = {}
+    """Those of the operator's call that makes this decision, with bytes in hexadecimal."""
+
+    @property
+    def id(self) -> str:
+        """Equal for two approvals exactly if they approve the same."""
+        return _digest(self.kind, self.subject, self.terms, self.content)
+
+    @property
+    def trail_fields(self) -> dict[str, str | None]:
+        """What identifies the decision in the audit trail. The options are omitted, because they may quote values."""
+        field = {"query": "job", "allow-without": "study"}.get(self.kind, self.kind)
+        subject = self.subject if field in ("job", "study", "task") else None
+        return {"what": self.title, field: subject, "data": dict(self.terms).get("data")}
+
+
+class FirstApproval(BaseModel, frozen=True):
+    """A decision that one person has approved."""
+
+    decision: Decision
+    person: str
+    """A user's name, or `SERVER`."""
+    name: str
+    """What others see of the person."""
+    time_ms: int
+    comment: str
+    notes: tuple[str, ...]
+    """What checking the data has found."""
+
+
+class FirstApprovals:
+    """At most one for each kind and subject. Methods block, and raise `OSError`."""
+
+    def __init__(self, folder: Folder) -> None:
+        self._directory = folder.decisions
+        self._trail = AuditTrail(folder)
+
+    def all(self) -> list[FirstApproval]:
+        """Oldest first."""
+        approvals = filter(None, map(_read, self._directory.glob("*.json")))
+        return sorted(approvals, key=lambda approval: approval.time_ms)
+
+    def get(self, decision: Decision) -> FirstApproval | None:
+        """The approval of the same kind and subject, whose terms may differ."""
+        return _read(self._path(decision))
+
+    def put(self, approval: FirstApproval) -> None:
+        """Store an approval durably."""
+        _write(self._path(approval.decision), approval.model_dump_json())
+
+    def remove(self, decision: Decision) -> None:
+        """Forget an approval that a second person has completed."""
+        with suppress(FileNotFoundError):
+            self._path(decision).unlink()
+            sync_folder(self._directory)
+
+    def drop(self, is_dropped: Callable[[FirstApproval], bool], why: str, *, by_daemon: bool = False) -> None:
+        """Forget approvals that no longer count."""
+        for approval in filter(is_dropped, self.all()):
+            self.remove(approval.decision)
+            fields = {**approval.decision.trail_fields, "first": approval.name, "why": why}
+            self._trail.record("first-approval-dropped", actor=None if by_daemon else caller(), **fields)
+
+    def _path(self, decision: Decision) -> Path:
+        return self._directory / f"{_digest(decision.kind, decision.subject)}.json"
+
+
+class Proposers:
+    """The person behind each job, study, query and request of this member. Methods block, and raise `OSError`."""
+
+    def __init__(self, folder: Folder) -> None:
+        self._directory = folder.decisions
+
+    def put(self, transaction: bytes, person: str) -> None:
+        """Store the proposer durably."""
+        make_private_folder(self._directory)
+        _write(self._path(transaction.hex()), person)
+
+    def get(self, subject: str) -> str | None:
+        """None for another member's proposal, or one from before this member recorded them."""
+        try:
+            return self._path(subject).read_text("utf-8")
+        except FileNotFoundError:
+            return None
+
+    def _path(self, subject: str) -> Path:
+        return self._directory / "proposers" / _digest(subject)
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()
+
+
+def _read(path: Path) -> FirstApproval | None:
+    """A file that is damaged, or has just been removed, approves nothing."""
+    try:
+        return FirstApproval.model_validate_json(path.read_bytes())
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def _write(path: Path, text: str) -> None:
+    if not path.parent.exists():
+        make_private_folder(path.parent)
+        sync_folder(path.parent.parent)
+    write_atomically(path, text.encode(), mode=PRIVATE_MODE)
