@@ -57,6 +57,8 @@ async def approved_data_of(
     selection = await run_in_thread(lambda: approved_data.read_selection(folder.approvals, id_, fingerprint))
     if selection is None:
         raise InvalidArgument(f"{folder.approvals} has no record of this job's data; restore it from a backup")
+    data = selection.data if isinstance(selection, approved_data.SelectedDataSet) else selection.path
+    await session.require_record("data-read-locally", data=data, job=id_, fingerprint=fingerprint)
     with ExitStack() as stack:
         if isinstance(selection, approved_data.SelectedDataSet):
             rows = approved_data.decrypted(await session.vault(), selection)

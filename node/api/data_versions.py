@@ -44,6 +44,11 @@ def delete_orphans(vault: Vault) -> list[OrphanCleanup]:
         return []
 
 
+def trail_fields(version: Version) -> dict[str, Any]:
+    """What identifies a version in the audit trail."""
+    return {"data": version.data, "version": version.number, "fingerprint": version.root}
+
+
 def public_metadata(version: Version) -> dict[str, Any]:
     """Return the metadata that all members can see."""
     return {

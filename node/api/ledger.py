@@ -133,10 +133,17 @@ class Ledger:
         """Return a Merkle proof of a state key's value or absence. `key` is text, or hexadecimal after `0x`."""
         return await self._read(lambda reader: proof_text(prove_state(reader, reader, key_bytes(key))))
 
+    def is_registered(self, data: str) -> bool:
+        """Whether the ledger has this data set, so that `audit` can report on it. Blocks the calling thread."""
+        if not self._folder.ledger.exists():
+            return False
+        with _reader(self._folder) as reader:
+            return sharing.data_set(view(reader, sharing.NAME), self._session.full_name(data)) is not None
+
     def audit(
         self, *, data: str = "", org: str = "", since: str = "", until: str = "", progress: Progress = no_progress
     ) -> Iterator[Audit]:
-        """Yield the audit trail of a data set or an organisation, with proofs.
+        """Yield the ledger's report on a data set or an organisation, with proofs. It names no people.
 
         A long audit comes in several parts to bound memory use; `readable_audit` converts a part to JSON. This is a
         synchronous generator, so it blocks the calling thread.
@@ -162,7 +169,9 @@ class Ledger:
 
     async def export(self, file: Path | str, *, progress: Progress = no_progress) -> int:
         """Export the chain to `file` and return its height. Anyone with the genesis file can verify the export."""
-        return await run_in_thread(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
+        height = await run_in_thread(lambda: backup.export_chain(self._folder, self._genesis(), Path(file), progress))
+        await self._session.record("ledger-exported", file=file, height=height)
+        return height
 
     async def import_from(self, file: Path | str, *, progress: Callable[[int], None] = lambda _done: None) -> Verified:
         """Verify and import an exported chain. The member's folder must not have a ledger yet."""
@@ -217,7 +226,10 @@ def _reader(folder: Folder) -> Iterator[SqliteReader]:
 def _require_known(reader: SqliteReader, subject: Subject) -> None:
     """Reject an unknown name, whose empty audit would wrongly suggest that nobody had access."""
     if subject.data and sharing.data_set(view(reader, sharing.NAME), subject.data) is None:
-        raise InvalidArgument(f"the ledger has no data set {subject.data}; to list them: lepton data list")
+        raise InvalidArgument(
+            f"the ledger has no data set {subject.data}; to list them: lepton data list. A file that was approved or "
+            "uploaded is only in the audit trail: use --trail or --csv"
+        )
     if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
         raise InvalidArgument(f"the ledger has no organisation {subject.org}; to list them: lepton network members")
 

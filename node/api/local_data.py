@@ -26,6 +26,7 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
 
     vault = await session.vault()
     latest = vault.records.version(path.name)
+    await session.require_record("data-read-locally", data=latest.data, version=latest.number)
     with ExitStack() as stack:
         rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
         yield await run_in_thread(lambda: stack.enter_context(rows))

@@ -14,6 +14,7 @@ from node.operator import OperatorClient, Outcome
 
 if TYPE_CHECKING:
     from node.api.agreements import Agreements
+    from node.api.audit import Audit
     from node.api.contracts import Contracts
     from node.api.data import Data
     from node.api.jobs import Jobs
@@ -125,6 +126,13 @@ class Member:
         from node.api.stats import Stats
 
         return Stats(self._session)
+
+    @cached_property
+    def audit(self) -> "Audit":
+        """The audit trail."""
+        from node.api.audit import Audit
+
+        return Audit(self._session)
 
     @cached_property
     def data(self) -> "Data":

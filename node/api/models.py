@@ -328,6 +328,8 @@ class Models:
                 installed.
         """
         target = export_format(Path(out))
+        if Folder(self._session.folder).settings.exists():
+            await self._session.require_record("model-export-started", model=model, to=out)
         if target is Feature.STATE_DICT:
             await self._export_tensors(model, Path(out), data)
             return

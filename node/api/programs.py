@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs as Allowed
@@ -26,6 +27,7 @@ from node.learning.spec.recipe import Program
 from node.learning.spec.recipe_checks import WITHOUT_LABEL
 from node.ml.ports import LearnerError
 from node.operator import topics
+from node.operator.actor import caller
 from node.programs.bundle import SOURCE_BYTES_MAX, BundleError, files_in, read_program, require_reviewable
 
 if TYPE_CHECKING:
@@ -181,6 +183,7 @@ class Programs:
     async def allow(self, which: Path | str) -> Program:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""
         program = await self.get(which)
+        await self._session.require_record("program-allowed", sha256=program.digest)
         self._allowed.allow(program)
         return program
 
@@ -196,6 +199,7 @@ class Programs:
                 f"{len(matches)} allowed programs begin with {digest!r}; to list them: lepton program list"
             )
         self._allowed.forbid(matches[0].stem)
+        AuditTrail(Folder(self._session.folder)).record("program-forbidden", actor=caller(), sha256=matches[0].stem)
         return matches[0].stem
 
     def is_allowed(self, program: Program) -> bool:

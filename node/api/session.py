@@ -5,13 +5,14 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.shapes import DataSet
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles, withdrawal_of
@@ -20,6 +21,7 @@ from node.base.output_links import require_no_output_link
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
 from node.operator import DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
+from node.operator.actor import caller
 
 if TYPE_CHECKING:
     # Imported lazily: most calls need no vault.
@@ -137,10 +139,32 @@ class Session:
             has_effect, is_request_to_finish = self._consult_ledger_file(withdrawal)
             if is_request_to_finish:
                 raise
-            WithdrawalFiles(folder).add(withdrawal)
+            await self.store_withdrawal(withdrawal)
             notes = withdrawal.pending_notes(has_effect=has_effect)
             outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
+
+    async def store_withdrawal(self, withdrawal: Withdrawal) -> None:
+        """Put a withdrawal into force without the daemon, and then record it. Raises `OSError`."""
+        # Imported lazily: they load every contract.
+        from node.app.folder.audit_facts import Facts
+        from node.edge.storage import SqliteReader
+        from node.ledger.memory import MemoryState
+
+        folder, call = Folder(self.folder), (withdrawal.contract, withdrawal.method, withdrawal.payload)
+        WithdrawalFiles(folder).add(withdrawal)
+        event, fields = Facts(self.settings.org_id, folder, MemoryState()).call(*call)
+        with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
+            event, fields = Facts(self.settings.org_id, folder, state).call(*call)
+        await self.record(event, **fields, note="stored for the daemon to send")
+
+    async def record(self, event: str, **fields: Any) -> None:
+        """Add what the caller did to the audit trail, if that can be written."""
+        await run_in_thread(partial(AuditTrail(Folder(self.folder)).record, event, actor=caller(), **fields))
+
+    async def require_record(self, event: str, **fields: Any) -> None:
+        """Like `record`, before data leaves Lepton's control. Raises `TrailUnwritable`."""
+        await run_in_thread(partial(AuditTrail(Folder(self.folder)).require, event, actor=caller(), **fields))
 
     def _consult_ledger_file(self, withdrawal: Withdrawal) -> tuple[bool, bool]:
         """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""

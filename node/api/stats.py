@@ -29,7 +29,7 @@ from node.app.jobs.queries import ask
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
-from node.operator.actor import ACTOR
+from node.operator.actor import ACTOR, caller
 
 if TYPE_CHECKING:
     from node.api.local_stats import LocalStats
@@ -167,6 +167,9 @@ class Stats(Queries):
             if final["rule"] in tuple(Rule):
                 raise QueryBlocked(id_, str(final["rule"]), final["message"])
             raise QueryFailed(id_, f"query {short(id_)} has no result: {final['message']}")
+        # The dashboard reads a result again whenever its page is refreshed, and records downloads itself.
+        if caller().via != "dashboard":
+            await self._session.require_record("result-read", query=id_, study=summary["study"])
         query: Query = TypeAdapter(Query).validate_python(final["query"])
         analysis = Analysis(parse_plan(final["plan"]), query, tuple(final["sites"]))
         report = await run_in_thread(partial(build_report, final["result"], analysis, final["incomplete"]))

@@ -1,19 +1,25 @@
-"""`lepton audit`: report who accessed data, and export the report with proofs."""
+"""`lepton audit`: show the audit trail and the ledger's report on data, and export them."""
 
 import datetime
+from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.audit_wording import display_text
-from node.cli.basics import Json, console, print_json, print_table, print_text, write_out
+from node.cli.audit_trail import show_integrity, show_trail
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
+from node.cli.common import call_member
 from node.common.terminal import text_column
 from node.documents.auditfile import audit_text, readable_audit
 from node.ledger.audit import Audit, joined
+
+if TYPE_CHECKING:
+    from node.api.ledger import Ledger
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -24,39 +30,73 @@ def add_to(lepton: typer.Typer) -> None:
 def audit(
     context: typer.Context,
     data: Annotated[
-        str | None, typer.Option(help="Audit a data set: owner/name, or just the name if it is yours.")
+        str | None,
+        typer.Option(help="Audit a data set (owner/name, or just the name if it is yours), or an approved file."),
     ] = None,
     org: Annotated[str | None, typer.Option(help="Audit an organisation: its data and its actions.")] = None,
+    person: Annotated[str | None, typer.Option(help="Only what this person did, asked for or approved.")] = None,
     from_: Annotated[str | None, typer.Option("--from", help="Start at this date or time (UTC).")] = None,
     to: Annotated[str | None, typer.Option("--to", help="End before this date or time (UTC).")] = None,
+    last: Annotated[int, typer.Option(help="How many of the trail's latest entries to show.")] = 200,
+    trail: Annotated[bool, typer.Option("--trail", help="Show only the trail, without the ledger's report.")] = False,
+    csv: Annotated[Path | None, typer.Option(help="Export the trail, with people's names, to this CSV file.")] = None,
     out: Annotated[
-        Path | None, typer.Option("--out", "-o", help="Export the audit and its proofs to this file.")
+        Path | None,
+        typer.Option("--out", "-o", help="Export the ledger's report and its proofs, without names, to this file."),
     ] = None,
+    verify: Annotated[bool, typer.Option("--verify", help="Only check the trail's hash chain.")] = False,
     json: Json = False,
 ) -> None:
-    """Report who accessed which data, when and why.
+    """Report what was done with data, by whom, when, and who approved it.
 
-    Lists each grant with its purpose and agreement, and every refused attempt. Reads this member's copy of the ledger,
-    so the daemon need not run.
+    Shows this member's audit trail: each decision and download, and each query, job and task that read its data. For a
+    registered data set or an organisation, the ledger's report follows, with each grant and every refused attempt.
+    The daemon need not run.
 
-    Anyone with the genesis file can check an exported audit with `lepton verify`. A large audit is split into
-    audit.json, audit-2.json and so on.
+    Anyone with the genesis file can check the ledger's report with `lepton verify`. It names no people, and a large
+    one is split into audit.json, audit-2.json and so on. With --data or --org, --json prints that report, unless you
+    add --trail.
 
-    Example: lepton audit --data patients --out audit.json
+    Example: lepton audit --data patients --from 2027-01-01 --csv patients.csv
     """
-    with Progress(text_column("reading blocks"), BarColumn(), console=console, disable=json) as bar:
+    subject = {"data": data or "", "org": org or "", "since": from_ or "", "until": to or ""}
+    is_trail_only = trail or verify or bool(person) or csv is not None
+    if out is not None and is_trail_only:
+        raise CommandError("--out exports the ledger's report, so it cannot have --person, --trail, --csv or --verify")
+    if csv is not None:
+        call_member(context.obj, lambda member: member.audit.export(csv, person=person or "", **subject))
+        (print_note if json else print_text)(f"Exported to {csv}. Times are in UTC. It names people: keep it private.")
+        if not (json or verify):
+            return
+    ledger = Member(context.obj.dir).ledger
+    is_proven = out is not None or (not is_trail_only and bool(org or (data and (json or ledger.is_registered(data)))))
+    # Raises for an invalid subject before anything is printed.
+    parts = _read_ledger(ledger, subject, is_quiet=json) if is_proven else None
+    if parts is None or not (json or out):
+        shown = 0 if verify else last
+        report = call_member(context.obj, lambda member: member.audit.trail(person=person or "", last=shown, **subject))
+        if json:
+            print_json(report)
+        else:
+            (show_integrity if verify else show_trail)(report)
+        if verify and report["damage"]:
+            raise CommandError("the audit trail has been altered; compare it with a backup")
+    if parts is not None:
+        _report_ledger(parts, out, json=json)
+
+
+def _read_ledger(ledger: "Ledger", subject: dict[str, str], *, is_quiet: bool) -> Iterator[Audit]:
+    with Progress(text_column("reading blocks"), BarColumn(), console=console, disable=is_quiet) as bar:
         task = bar.add_task("", total=None)
-        parts = Member(context.obj.dir).ledger.audit(
-            data=data or "",
-            org=org or "",
-            since=from_ or "",
-            until=to or "",
-            progress=lambda height, top: bar.update(task, completed=height, total=top),
-        )
+        parts = ledger.audit(**subject, progress=lambda height, top: bar.update(task, completed=height, total=top))
         first = next(parts)
         bar.update(task, completed=bar.tasks[0].total)
+    return chain((first,), parts)
+
+
+def _report_ledger(parts: Iterator[Audit], out: Path | None, *, json: bool) -> None:
     number, json_parts = 0, list[Audit]()
-    for number, part in enumerate(chain((first,), parts), start=1):
+    for number, part in enumerate(parts, start=1):
         file = out if out is None or number == 1 else out.with_stem(f"{out.stem}-{number}")
         if file is not None:
             write_out(file, audit_text(part))

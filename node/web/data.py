@@ -8,6 +8,7 @@ from node.api import Member
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.pages import PageData
+from node.web.sessions import may
 
 OPERATIONS = tuple(operation.name.lower() for operation in Operation)
 
@@ -26,6 +27,7 @@ async def data(member: Member, request: Request) -> PageData:
             "own": [data_set for data_set in sets if data_set["owner"] == org],
             "others": [data_set for data_set in sets if data_set["owner"] != org],
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
+            "uses": await _uses(member, request),
             "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
@@ -48,3 +50,9 @@ async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
     return PageData("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})
+
+
+async def _uses(member: Member, request: Request) -> list[dict[str, object]]:
+    """The names of files and unregistered data sets are not on the ledger, so analysts don't see them."""
+    hidden = {} if may(request, "audit.trail") or may(request, "studies.approve") else {"data": "\N{EN DASH}"}
+    return [{**use, **hidden} for use in await member.audit.approved_uses()]

@@ -6,13 +6,18 @@ import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Mapping
 
+from starlette.background import BackgroundTask
 from starlette.requests import Request
+from starlette.responses import FileResponse, Response
 
 from node.api import InvalidArgument, Member
 from node.base.environment import child_environment
 from node.web.pages import PageData
+from node.web.sessions import may
+from node.web.staging import StagingDirectory
 
 LISTED = 50
+ENTRIES_SHOWN = 200
 
 
 async def blocks(member: Member, request: Request) -> PageData:
@@ -35,10 +40,33 @@ async def transaction(member: Member, request: Request) -> PageData:
 
 
 async def audit(member: Member, request: Request) -> PageData:
-    """The page `/history/audit`, for a data set or an organisation that the query names."""
-    subject = {name: request.query_params.get(name, "").strip() for name in ("data", "org")}
-    report = None if not any(subject.values()) else json.loads(await run_audit(request, subject))
-    return PageData("audit.html", "Data access audit", {"subject": subject, "audit": report}, is_live=False)
+    """The page `/history/audit`: the trail for those who may see it, and the ledger's report on a subject."""
+    filters, trail, report = _filters(request), None, None
+    if may(request, "audit.trail"):
+        async with request.app.state.exports:
+            trail = await member.audit.trail(last=ENTRIES_SHOWN, **filters)
+    data, org = filters["data"], filters["org"]
+    # The trail also takes a file, or both filters at once.
+    if (data or org) and (
+        trail is None or not data or (not org and await asyncio.to_thread(member.ledger.is_registered, data))
+    ):
+        options = {"data": data, "org": org, "from": filters["since"], "to": filters["until"]}
+        report = json.loads(await run_audit(request, options))
+    facts = {"filters": filters, "trail": trail, "audit": report}
+    return PageData("audit.html", "Data access audit", facts, is_live=False)
+
+
+async def trail_file(request: Request) -> Response:
+    """All matching entries of the audit trail: `/history/audit/trail.csv`."""
+    member: Member = request.app.state.member
+    staging = StagingDirectory()
+    try:
+        async with request.app.state.exports:
+            await member.audit.export(file := staging.path / "audit-trail.csv", **_filters(request))
+    except BaseException:
+        staging.remove()
+        raise
+    return FileResponse(file, filename=file.name, background=BackgroundTask(staging.remove))
 
 
 async def run_audit(request: Request, subject: Mapping[str, str], *options: str) -> bytes:
@@ -56,3 +84,7 @@ async def run_audit(request: Request, subject: Mapping[str, str], *options: str)
     if process.returncode:
         raise InvalidArgument(errors.decode(errors="replace").removeprefix("lepton: ").strip())
     return out
+
+
+def _filters(request: Request) -> dict[str, str]:
+    return {name: request.query_params.get(name, "").strip() for name in ("data", "org", "person", "since", "until")}

@@ -79,6 +79,7 @@ def routes(folder: Path, pages: Pages, uploads: Uploads) -> list[Route | Mount]:
         page("/history/transactions/{transaction}", history.transaction, "pages.history"),
         Route("/history/transactions/{transaction}/proof.json", files.proof, name="ledger.prove_transaction"),
         page("/history/audit", history.audit, "ledger.audit"),
+        Route("/history/audit/trail.csv", history.trail_file, name="audit.trail"),
         Route("/history/audit/file", files.audit, name="ledger.audit"),
         Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),

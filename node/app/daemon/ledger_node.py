@@ -9,6 +9,7 @@ from functools import partial
 
 import structlog
 
+from node.app.daemon.auditor import Auditor
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.key_reload import Renewal
@@ -16,6 +17,7 @@ from node.app.daemon.lent_traffic import LentTraffic
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.transactions import Transactions
 from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
+from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
@@ -54,6 +56,7 @@ class LedgerNode(ABC):
     transport: RunningTransport
     store: SqliteStore
     submitter: Submitter
+    auditor: Auditor
     duties: Duties
     renewal: Renewal
     sync: SnapshotSync
@@ -196,7 +199,8 @@ class LedgerNode(ABC):
             last=last_nonce.value,
             keep=last_nonce.keep,
         )
-        self._transactions = Transactions(self.engine, self.submitter)
+        self.auditor = Auditor(Facts(self.org, self._folder, self.store.state), is_restored=replica.silence is None)
+        self._transactions = Transactions(self.engine, self.submitter, self.auditor)
         self.duties = Duties(
             self.org,
             self.store.state,

@@ -1,11 +1,15 @@
 """Sends a call as a transaction, and reports its outcome to the operator and the log."""
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import structlog
 
+from node.app.daemon.auditor import Auditor
 from node.app.daemon.transaction_log import subject
+from node.app.folder.withdrawals import withdrawal_of
 from node.base.types import Digest
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.submitter import Submitter
@@ -21,9 +25,21 @@ class Transactions:
 
     engine: Engine
     submitter: Submitter
+    auditor: Auditor
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         """Sign and send a transaction; with `wait_s`, wait for its block."""
+        send = partial(self._send, contract, method, payload, wait_s)
+        # `Withdrawals` records a withdrawal once, however often it is submitted.
+        is_withdrawal = withdrawal_of(contract, method, payload) is not None
+        return await (send() if is_withdrawal else self.auditor.submit(contract, method, payload, send))
+
+    async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Digest | SubmissionRefused]:
+        """Like `Submitter.submit_many`, for a person."""
+        await self.auditor.on_batch(calls)
+        return await self.submitter.submit_many(calls)
+
+    async def _send(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         try:
             id_ = await self.submitter.submit(contract, method, payload)
         except SubmissionRefused as refused:

@@ -4,6 +4,7 @@
 before it, also across files. Writers take turns under a lock on the directory, and sync each line.
 """
 
+import errno
 import fcntl
 import hashlib
 import json
@@ -13,7 +14,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from types import EllipsisType
@@ -25,6 +26,8 @@ from node.edge.storage import PRIVATE_MODE, make_private_folder
 from node.edge.storage.files import sync_folder
 from node.operator.actor import ACTOR, Actor
 
+DAY_MS: Final = 86_400_000
+LOCK_WAIT_S: Final = 10.0
 FIELDS_MAX: Final = 32
 ITEMS_MAX: Final = 128
 FIELD_CHARACTERS_MAX: Final = 4096
@@ -73,14 +76,25 @@ class AuditTrail:
                 self._append(entry)
         except OSError as error:
             raise TrailUnwritable(
-                f"cannot write the audit trail in {self.directory} ({error.strerror}): free some disk space, or give "
-                "the member's account write access to it"
+                f"cannot write the audit trail in {self.directory} ({error.strerror}): check the free disk space, and "
+                "that the member's account owns that folder and its files"
             ) from error
 
     def files(self) -> list[Path]:
         """The trail's files, oldest first. Raises `OSError`."""
         names = os.listdir(self.directory) if self.directory.exists() else []
         return [self.directory / name for name in sorted(filter(_FILE.fullmatch, names))]
+
+    def has(self, ref: str, since_ms: int) -> bool:
+        """Whether an entry since about that time has this field `ref`. Raises `OSError`."""
+        # The ledger's clock, from which the time comes, may be ahead of this machine's.
+        first, needle = day_of(max(since_ms - DAY_MS, 0)), f'"ref": "{ref}"'.encode()
+        for path in (path for path in self.files() if path.stem >= first):
+            with path.open("rb") as file:
+                while lines := file.read(1 << 20) + file.readline():
+                    if needle in lines[: lines.rfind(b"\n") + 1]:
+                        return True
+        return False
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -89,7 +103,7 @@ class AuditTrail:
             sync_folder(self.directory.parent)
         lock = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            _take(lock)
             yield
         finally:
             os.close(lock)
@@ -98,7 +112,7 @@ class AuditTrail:
         now_ms, files = time.time_ns() // 1_000_000, self.files()
         last = next(filter(None, map(_last_line, reversed(files))), None)
         # If the clock was set back, the newest file stays in use, so that the files remain in the chain's order.
-        path = max([*files[-1:], self.directory / f"{datetime.fromtimestamp(now_ms / 1000, UTC):%Y-%m-%d}.jsonl"])
+        path = max([*files[-1:], self.directory / f"{day_of(now_ms)}.jsonl"])
         lost = {"lost": _lost[self.directory]} if _lost[self.directory] else {}
         line = json.dumps({"time_ms": now_ms, **entry, **lost, "previous": link(last) if last else FIRST_LINK})
         with open(path, "a+b", opener=lambda name, flags: os.open(name, flags, PRIVATE_MODE)) as file:
@@ -116,6 +130,21 @@ class AuditTrail:
 def link(line: bytes) -> str:
     """The digest by which the next line refers to this one, which includes its line feed."""
     return hashlib.sha256(line).hexdigest()
+
+
+def day_of(time_ms: int) -> str:
+    """The date in UTC, as in the files' names."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%d}"
+
+
+def _take(lock: int) -> None:
+    """A writer that was suspended with the lock must not hold up the others for ever."""
+    deadline_s = time.monotonic() + LOCK_WAIT_S
+    while time.monotonic() < deadline_s:
+        with suppress(BlockingIOError):
+            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        time.sleep(0.002)
+    raise OSError(errno.EBUSY, "another process holds its lock")
 
 
 def _last_line(path: Path) -> bytes:

@@ -14,14 +14,18 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from node.app.folder.approved_data import OPEN_BYTES_MAX
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in, is_output, link_folder
+from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
 from node.edge.vault.sources import KINDS, unparsed_source
 from node.operator import DaemonRefused
+from node.operator.actor import caller
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +72,7 @@ def readable_rows(
     with local.open("rb") as file:
         fingerprint = hashlib.file_digest(file, "sha256").hexdigest()[:12]
     importer = (
-        _add_to_vault(local, fingerprint, say, open_vault)
+        _add_to_vault(local, fingerprint, say, open_vault, root)
         if _fits_vault(local)
         else _copy_to_folder(local, fingerprint, say, root)
     )
@@ -94,9 +98,9 @@ def _fits_vault(file: Path) -> bool:
 
 @contextmanager
 def _add_to_vault(
-    local: Path, fingerprint: str, say: Callable[[str], None], open_vault: Callable[[], Vault]
+    local: Path, fingerprint: str, say: Callable[[str], None], open_vault: Callable[[], Vault], root: Path
 ) -> Iterator[Readable]:
-    vault = open_vault()
+    vault, record = open_vault(), partial(AuditTrail(Folder(root)).record, actor=caller())
     try:
         source = open_source(local)
     except SourceRefused:
@@ -110,11 +114,13 @@ def _add_to_vault(
     except DuplicateVersion as duplicate:
         yield Readable(data_set=vault.records.version(name, duplicate.version).data)
         return
+    record("data-added", data=version.data, version=version.number, fingerprint=version.root, file=local.name)
     say(f"Encrypted {local} into your vault as {name}. When it is no longer needed: lepton data remove {name}")
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused:
         vault.remove(version)
+        record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
         say(f"Removed {name} from your vault.")
         raise
 

@@ -28,7 +28,7 @@ class OwnDataSets:
         self._state = state
 
     @asynccontextmanager
-    async def opened(self, key: Digest, data: str) -> AsyncIterator[Path]:
+    async def opened(self, task: Digest, key: Digest, data: str) -> AsyncIterator[Path]:
         dataset = sharing.data_set(view(self._state, sharing.NAME), data)
         if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")

@@ -45,7 +45,7 @@ FAILURES_CHARACTERS_MAX = 1 << 20
 class DataSets(Protocol):
     """Gives programs access to this organisation's datasets."""
 
-    def opened(self, key: Digest, data: str) -> AbstractAsyncContextManager[Path]:
+    def opened(self, task: Digest, key: Digest, data: str) -> AbstractAsyncContextManager[Path]:
         """Open the latest version of `owner/name` as a file for the duration of the context. Raises `LearnerError`.
 
         `key` must be unique among the files that are open at the same time.
@@ -222,7 +222,7 @@ class RangeRunner:
                 if task.terms.sources:
                     key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
                     self._require_permission(range_, task)
-                    opened = self._data.opened(key, task.terms.sources[range_.start].data)
+                    opened = self._data.opened(range_.task, key, task.terms.sources[range_.start].data)
                     data = await stack.enter_async_context(opened)
                 items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
                 seed = _seed(range_.task, task, range_.start)

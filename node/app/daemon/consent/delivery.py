@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -68,6 +69,10 @@ class Withdrawals(Capability):
 
     async def submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         """Put a withdrawal into force here, and wait for the ledger if it can answer. Raises `OperatorRefusal`."""
+        send = partial(self._submit, withdrawal, wait_s)
+        return await self._transactions.auditor.submit(withdrawal.contract, withdrawal.method, withdrawal.payload, send)
+
+    async def _submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
         if self._pending.is_request_to_finish(withdrawal):
             return await self._transactions.submit(*call, wait_s)

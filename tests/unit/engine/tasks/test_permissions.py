@@ -37,7 +37,7 @@ class DataOwner(Echo):
     def forbid(self):
         self.is_allowed = False
 
-    def opened(self, key, data):
+    def opened(self, task, key, data):
         self.events.append("opened")
         return nullcontext(Path("rows.csv"))
 

@@ -28,7 +28,7 @@ class Hospital:
         self.task_store, self.log, self._rows = TaskStore(folder), [], folder / "rows.csv"
         self._rows.write_text("Ann Smith\n" * 100)
 
-    def opened(self, key, data):
+    def opened(self, task, key, data):
         return nullcontext(self._rows)
 
     def has_budget(self, data):

@@ -1,0 +1,206 @@
+"""The audit trail: who did what at this member, and each use of its data."""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
+from itertools import chain
+from pathlib import Path
+from typing import Final, TypedDict
+
+from node.api.arguments import parse_moment, parse_org
+from node.api.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
+from node.app.folder.audit_facts import Facts
+from node.app.folder.settings import Folder
+from node.base.atomic_files import atomic_write
+from node.edge.storage import SqliteReader
+from node.ledger.contracts import sharing, studies, training
+from node.ledger.contracts.contract import view
+from node.operator import LISTED_MAX
+
+UNKNOWN_DATA: Final = "(the record of its approval is missing)"
+ENTRIES_MAX: Final = 10_000
+"""In one `AuditReport`. A CSV export has no limit."""
+
+
+class DataSummary(TypedDict):
+    """How often one organisation used a data set or file."""
+
+    data: str
+    org: str
+    queries: int
+    jobs: int
+    tasks: int
+    fetches: int
+    approved_by: list[str]
+
+
+class AuditReport(TypedDict):
+    """The part of the trail that matches the filters."""
+
+    summary: list[DataSummary]
+    """Of all matching entries."""
+    entries: list[AuditEntry]
+    """The latest matching entries, oldest first."""
+    total: int
+    """How many entries match."""
+    damage: list[str]
+    """Where the hash chain is broken; empty if it is intact."""
+    notes: list[str]
+    """Periods that the trail may not cover."""
+    head: str
+    """The SHA-256 of the trail's last line."""
+
+
+class ApprovedUse(TypedDict):
+    """A study or job that this member approved with some data."""
+
+    data: str
+    kind: str
+    """`study` or `job`."""
+    id: str
+    name: str
+    org: str
+    """The proposer."""
+    state: str
+    queries: int | None
+
+
+class Audit:
+    """This member's audit trail. It is read from disk, so the daemon needn't be running. See docs/audit.md.
+
+    Example::
+
+        report = await member.audit.trail(data="patients", since="2027-01-01")
+        await member.audit.export("patients.csv", data="patients")
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._folder = Folder(session.folder)
+
+    async def trail(
+        self, *, data: str = "", person: str = "", org: str = "", since: str = "", until: str = "", last: int = 200
+    ) -> AuditReport:
+        """Return what was done, by whom, when, and who approved it.
+
+        Args:
+            data: A data set, or the name of a file that was approved or uploaded.
+            person: Only what this person did, asked for or approved.
+            org: Only what concerns this organisation.
+            since: The start, as an ISO 8601 date or time, in UTC by default.
+            until: The end, which is excluded, in the same format.
+            last: How many of the latest entries to return.
+
+        Raises:
+            InvalidArgument: A filter is invalid, or this member knows no such data.
+        """
+        if not 0 <= last <= ENTRIES_MAX:
+            raise InvalidArgument(f"ask for 0 to {ENTRIES_MAX} entries, not {last}; for more, export them as CSV")
+        wanted = self._filter(data, person, org, since, until)
+
+        def read() -> AuditReport:
+            with self._reading(wanted) as (report, records):
+                return _summarize(report, records, last)
+
+        return await run_in_thread(read)
+
+    async def export(
+        self, file: Path | str, *, data: str = "", person: str = "", org: str = "", since: str = "", until: str = ""
+    ) -> None:
+        """Write all entries that match the filters of `trail` to a private CSV file.
+
+        Warnings about the trail itself are the first rows, and also go to `say`.
+        """
+        wanted = self._filter(data, person, org, since, until)
+
+        def write() -> list[str]:
+            with self._reading(wanted) as (report, records), atomic_write(Path(file)) as out:
+                warnings = [*report.damage, *report.notes]
+                rows = (Record(0, "warning", {"warning": text}) for text in warnings)
+                out.writelines(as_csv(chain(({**entry_of(row), "time": ""} for row in rows), map(entry_of, records))))
+            return warnings
+
+        for warning in await run_in_thread(write):
+            self._session.say(warning)
+        await self._session.record("audit-trail-exported", filters=[data, person, org, since, until])
+
+    async def approved_uses(self) -> list[ApprovedUse]:
+        """List the recent studies and jobs that this member approved, with their data. This names no person."""
+
+        def read() -> list[ApprovedUse]:
+            with closing(SqliteReader(self._folder.ledger, frozen=True)) as ledger:
+                return list(_approved_uses(Facts(self._session.settings.org_id, self._folder, ledger)))
+
+        return await run_in_thread(read)
+
+    def _filter(self, data: str, person: str, org: str, since: str, until: str) -> Filter:
+        since_ms, until_ms = parse_moment(since) if since else 0, parse_moment(until) if until else None
+        if until_ms is not None and until_ms <= max(since_ms, 0):
+            raise InvalidArgument(f"the period is empty: its end, {until}, is excluded and must be after its start")
+        own, since_ms = self._session.settings.org, min(max(since_ms, 0), TIME_MS_MAX)
+        return Filter(own, data, org and parse_org(org), person, since_ms, until_ms)
+
+    @contextmanager
+    def _reading(self, wanted: Filter) -> Iterator[tuple[Report, Iterator[Record]]]:
+        path = self._folder.ledger
+        with closing(SqliteReader(path, frozen=True)) if path.exists() else nullcontext() as ledger:
+            report = Report(self._folder, self._session.settings.org_id, ledger)
+            name = self._session.full_name(wanted.data)
+            is_registered = ledger is not None and sharing.data_set(view(ledger, sharing.NAME), name) is not None
+            # An empty report on a mistyped name would suggest that nobody used the data.
+            if wanted.data and not is_registered and not any(map(wanted.names_data, report.records())):
+                raise InvalidArgument(
+                    f"the ledger has no data set {name}, and the audit trail has no data or file {wanted.data}; to "
+                    "list what was used: lepton audit"
+                )
+            yield report, filter(wanted.matches, report.records(wanted.since_ms))
+
+
+def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditReport:
+    latest, total = deque[Record](maxlen=last), 0
+    counts = defaultdict[tuple[str, str], Counter[str]](Counter)
+    approvers = defaultdict[tuple[str, str], set[str]](set)
+    for record in records:
+        latest.append(record)
+        total += 1
+        if record.event in USES:
+            key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
+            counts[key][USES[record.event]] += 1
+            approvers[key].update(record.approved_by)
+    summary = [
+        DataSummary(
+            data=data,
+            org=org,
+            queries=count["queries"],
+            jobs=count["jobs"],
+            tasks=count["tasks"],
+            fetches=count["fetches"],
+            approved_by=sorted(approvers[data, org]),
+        )
+        for (data, org), count in sorted(counts.items())
+    ]
+    entries = list(map(entry_of, latest))
+    return AuditReport(
+        summary=summary, entries=entries, total=total, damage=report.damage, notes=report.notes, head=report.head
+    )
+
+
+def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
+    plans = studies.studies_of(view(facts.state, studies.CONTRACT), facts.org, LISTED_MAX)
+    jobs = training.newest_jobs(view(facts.state, training.CONTRACT), LISTED_MAX)
+    subjects: list[studies.StudyView | training.JobView] = [*plans, *jobs]
+    for subject in subjects:
+        queries = subject.asked if isinstance(subject, studies.StudyView) else None
+        for approval in (approval for approval in subject.approvals if approval.org == facts.org):
+            yield {
+                "data": facts.approved_data(subject.id, approval).get("data", UNKNOWN_DATA),
+                "kind": "job" if queries is None else "study",
+                "id": subject.id.hex(),
+                "name": subject.terms.name,
+                "org": subject.proposer,
+                "state": subject.state.name.lower(),
+                "queries": queries,
+            }

@@ -1,0 +1,189 @@
+"""The entries of the audit trail in plain words, their filters, and their CSV form."""
+
+import csv
+import io
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import PurePosixPath
+from typing import Any, Final, TypedDict
+
+from node.app.admin.audit_report import Record
+from node.app.folder.data_import import without_fingerprint
+from node.base.text import is_text
+from node.common.timestamps import iso
+
+USES: Final = {
+    "query-answered": "queries",
+    "used-for-training": "jobs",
+    "used-by-task": "tasks",
+    "fetched-by-another-member": "fetches",
+}
+"""The events in which the daemon lets a member use data, and what they count as."""
+_WORDING: Final = {
+    "restored": "Started after a restore",
+    "sign-in-failed": "Sign-in failed",
+    "more-sign-ins-failed": "More sign-ins failed",
+    "denied": "Request denied",
+    "more-denied": "More requests denied",
+    "approved-first": "First of two approvals",
+    "approved-second": "Second of two approvals",
+}
+"""Any other event reads as its name."""
+_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement")
+_HIDDEN: Final = frozenset(("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", *_SUBJECTS))
+"""The fields that an entry's details do not repeat."""
+_LABELS: Final = {
+    "sudo_user": "sudo user (unverified)",
+    "sha256": "SHA-256",
+    "first": "first approver",
+    "lost": "earlier entries lost",
+}
+_CSV_COLUMNS: Final = {
+    "time": "Time (UTC)",
+    "what": "Event",
+    "data": "Data",
+    "version": "Version",
+    "person": "Person",
+    "via": "Via",
+    "org": "Organisation",
+    "approved_by": "Approved by",
+    "subject": "Subject",
+    "outcome": "Outcome",
+    "details": "Details",
+    "source": "Source",
+}
+_CSV_BATCH_ROWS: Final = 4096
+
+
+class AuditEntry(TypedDict):
+    """Something that was done at this member. A text is empty if it is unknown or does not apply."""
+
+    time: str
+    """ISO 8601, in UTC."""
+    event: str
+    """Such as `query-answered`."""
+    what: str
+    """The event in words."""
+    data: list[str]
+    """Data sets as `owner/name`, and files by their path in the member's folder."""
+    version: str
+    person: str
+    """Who did it or asked for it. People at other members are unknown."""
+    via: str
+    """`command`, `dashboard` or `api`."""
+    org: str
+    """The organisation that asked, or that received the data or the grant."""
+    approved_by: list[str]
+    subject: str
+    """The study, query, job, task, grant or agreement."""
+    outcome: str
+    """Of a transaction."""
+    details: str
+    source: str
+    """`trail`, or `ledger` if the trail lacks it."""
+    fields: dict[str, Any]
+    """Everything that was recorded, with full ids."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """Which records to report at the member `own`. An empty text matches all."""
+
+    own: str
+    data: str
+    org: str
+    person: str
+    since_ms: int
+    until_ms: int | None
+
+    def matches(self, record: Record) -> bool:
+        """A person matches what they did, asked for or approved, and changes to their account."""
+        fields = record.fields
+        if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
+            return False
+        if self.person and self.person.casefold() not in {
+            str(name).casefold() for name in (record.person, *record.approved_by, fields.get("user", ""))
+        }:
+            return False
+        if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in _data_of(record))):
+            return False
+        return not self.data or self.names_data(record)
+
+    def names_data(self, record: Record) -> bool:
+        """Whether the record is about `data`, which may be a file's name from before it was imported."""
+        wanted = PurePosixPath(self.data)
+        for name in _data_of(record):
+            original = PurePosixPath(without_fingerprint(name))
+            if name in (str(wanted), f"{self.own}/{self.data}"):
+                return True
+            if "version" not in record.fields and wanted.name == original.name and not name.startswith(f"{self.own}/"):
+                return "/" not in self.data or bool(wanted.suffix) or wanted.is_absolute()
+            # Only a data set's name, not its file's suffix, is in the vault's name for an imported file.
+            stem = re.sub("[^a-z0-9]+", "-", wanted.stem.lower()).strip("-")[:40] or "rows"
+            if (
+                str(original) != name
+                and str(original) == f"{self.own}/{stem}"
+                and without_fingerprint(self.data) == self.data
+            ):
+                return True
+        return False
+
+
+def entry_of(record: Record) -> AuditEntry:
+    """The record in words."""
+    fields = record.fields
+    ids = [f"{kind} {str(fields[kind])[:8]}" for kind in _SUBJECTS if fields.get(kind)]
+    subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
+    details = (
+        f"{_LABELS.get(name, name.replace('_', ' '))}: {_text(value)}"
+        for name, value in fields.items()
+        if name not in _HIDDEN and value not in (None, "", [])
+    )
+    return {
+        "time": iso(record.time_ms),
+        "event": record.event,
+        "what": _WORDING.get(record.event) or record.event.replace("-", " ").capitalize(),
+        "data": _data_of(record),
+        "version": _text(fields.get("version") or ""),
+        "person": record.person,
+        "via": record.via,
+        "org": _text(fields.get("org") or ""),
+        "approved_by": list(dict.fromkeys(record.approved_by)),
+        "subject": subject,
+        "outcome": record.outcome,
+        "details": "; ".join(details),
+        "source": record.source,
+        "fields": {name: value for name, value in fields.items() if name not in ("ref", "attempt")},
+    }
+
+
+def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
+    """The parts of a CSV file in UTF-8 with a byte order mark, in which a spreadsheet finds no formulas."""
+    # Imported lazily: slow to load.
+    import pyarrow as pa
+
+    from node.tables.formulas import escape_formulas
+
+    rows = ([_visible(_text(dict(entry)[key])) for key in _CSV_COLUMNS] for entry in entries)
+    yield (",".join(_CSV_COLUMNS.values()) + "\r\n").encode("utf-8-sig")
+    while batch := list(islice(rows, _CSV_BATCH_ROWS)):
+        columns = (escape_formulas(pa.array(cells, pa.string()))[0].to_pylist() for cells in zip(*batch, strict=True))
+        csv.writer(text := io.StringIO()).writerows(zip(*columns, strict=True))
+        yield text.getvalue().encode()
+
+
+def _data_of(record: Record) -> list[str]:
+    data = record.fields.get("data") or []
+    return [str(name) for name in (data if isinstance(data, list) else [data])]
+
+
+def _text(value: object) -> str:
+    return ", ".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def _visible(text: str) -> str:
+    if text.isascii() and text.isprintable():
+        return text
+    return "".join(char if is_text(char, 1) else "\N{REPLACEMENT CHARACTER}" for char in text)
