@@ -63,6 +63,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "verify": ("proof", "Verify a proof, an audit, a model card or a statistical result offline."),
     },
     "Administer": {
+        "user": (None, "Manage the people who use this member's dashboard and API."),
         "card": ("member", "Show this member's card: its public keys and addresses."),
         "keys": (None, "Manage this member's keys, addresses and passphrase."),
         "chain": (None, "Inspect, verify and back up this member's copy of the ledger."),

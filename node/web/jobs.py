@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import Any
 from urllib.parse import urlencode
@@ -46,10 +47,12 @@ async def job_detail(member: Member, request: Request) -> PageData:
     """The page `/jobs/ID`. The query parameter `metric` selects the second chart."""
     id_, folder = request.path_params["job"], request.app.state.folder
     job, versions, status = await asyncio.gather(member.jobs.get(id_), member.models.list(id_), member.status())
-    metrics, timings = await read_curves(folder, job["id"]), await read_timings(folder, [job["id"]])
+    (job, metrics), timings = await _with_curves(request, job), await read_timings(folder, [job["id"]])
     org, translate = status["org"], Translations(language_of(request))
     is_worked_on, is_own = status["worked_on"] == job["id"], await is_assigned(request, "job", job["id"])
     can = partial(may, request, is_assigned=is_own)
+    if not can("jobs.metrics"):
+        versions = [{**version, "here": None} for version in versions]
     spec = JobSpec.from_json(job["recipe"])
     ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
@@ -64,7 +67,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "loss_title": charts.loss_title(spec.tree_loss, translate, is_weighted=spec.is_tree_loss_weighted)
             if job["boosting"]
             else "",
-            "importances": await read_importances(job),
+            "importances": await read_importances(job) if can("jobs.metrics") else None,
             "timing": timings[job["id"]],
             "approval": await _approval(member, request, job, org) if can("jobs.approve") else None,
             "recipe": recipes.summarize(spec, translate),
@@ -86,7 +89,9 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "choices": [
                 (charts.title_of(name, translate), f"?{urlencode({'metric': name})}", name == shown) for name in names
             ],
-            "explanations": list(explanations(job, metrics, org, status["protocol"], translate)),
+            "explanations": list(explanations(job, metrics, org, status["protocol"], translate))
+            if can("jobs.metrics")
+            else [translate("You are not assigned to this job, so you see only its published metrics.")],
             "progress": sorted(status["progress"].items()) if is_worked_on else [],
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
@@ -120,7 +125,7 @@ async def comparison(member: Member, request: Request) -> PageData:
         raise InvalidArgument("Select up to eight jobs to compare.")
     folder, translate = request.app.state.folder, Translations(language_of(request))
     found = {job["id"]: job for job in [await member.jobs.get(id_) for id_ in ids]}
-    jobs = [(job, await read_curves(folder, id_)) for id_, job in found.items()]
+    jobs = [await _with_curves(request, job) for job in found.values()]
     keys = charts.comparison_keys(jobs)
     shown = key if (key := request.query_params.get("metric")) in keys else next(iter(keys), None)
     query = urlencode([("job", id_) for id_ in found])
@@ -172,6 +177,17 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         yield translate("The job's metric is undefined on this member's held-out rows, which may have only one class.")
     if metrics.stride > 1:
         yield translate("The charts show one round in {count}.", count=metrics.stride)
+
+
+async def _with_curves(request: Request, job: Job) -> tuple[Job, Metrics]:
+    """A job and its curves. An analyst who is not assigned to it gets only the metrics that are on the ledger."""
+    metrics = await read_curves(request.app.state.folder, job["id"])
+    if may(request, "jobs.metrics", is_assigned=await is_assigned(request, "job", job["id"])):
+        return job, metrics
+    job = {**job, "figures": [{**entry, "here": None} for entry in job["figures"]]}
+    if job["boosting"] is not None:
+        job["boosting"] = {**job["boosting"], "training_loss": None, "validation_loss": None, "here": None}
+    return job, replace(metrics, local={}, training_loss={}, pooled={})
 
 
 async def _approval(member: Member, request: Request, job: Job, org: str) -> dict[str, Any] | None:

@@ -1,5 +1,6 @@
 """The overview page: network health, items that need attention, active jobs and member connections."""
 
+from dataclasses import replace
 from typing import Any
 
 from starlette.requests import Request
@@ -9,10 +10,13 @@ from node.api.shapes import Membership, Status
 from node.web.attention import decisions, warnings
 from node.web.messages import connection_failure
 from node.web.pages import PageData
+from node.web.permissions import without_paths
 from node.web.rounds import read_timings
-from node.web.sessions import is_read_only
+from node.web.sessions import may
 
 ACTIVE = ("proposed", "preparing", "training")
+DECIDED_BY = {"members": "network.admit", "resources": "tasks.review", "agreements": "agreements.sign"}
+"""By their page, the decisions that an approver has no part in."""
 
 
 async def now(member: Member, request: Request) -> PageData:
@@ -20,9 +24,15 @@ async def now(member: Member, request: Request) -> PageData:
     # Sequential on purpose: these run in the daemon's process, where tasks would only queue behind other work.
     status, jobs, network = await member.status(), await member.jobs.list(), await member.network.members()
     running = [job for job in jobs if job["state"] in ACTIVE]
-    attention = warnings(status, with_details=not is_read_only(request))
-    if not is_read_only(request):
-        attention += await decisions(member, request.app.state.folder, status["org"])
+    attention = [
+        replace(need, facts={name: without_paths(request, str(fact)) for name, fact in need.facts.items()})
+        for need in warnings(status, with_details=may(request, "jobs.logs"))
+    ]
+    if may(request, "member.waiting"):
+        waiting = await decisions(member, request.app.state.folder, status["org"])
+        attention += [
+            need for need in waiting if may(request, DECIDED_BY.get(need.link.split("/")[1], "member.waiting"))
+        ]
     return PageData(
         "now.html",
         status["org"],

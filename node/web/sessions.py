@@ -83,11 +83,6 @@ def may(request: Request, action: str, *, is_assigned: bool = False) -> bool:
     return user is not None and user.may(action, is_assigned=is_assigned)
 
 
-def is_read_only(request: Request) -> bool:
-    """Whether a page must omit forms and anything that may quote the member's data."""
-    return not may(request, "server.files")
-
-
 def is_api(request: Request) -> bool:
     """Whether a request is for the HTTP API, which takes a token instead of a cookie."""
     return f"{request.scope['path']}/".startswith(f"{PREFIX}/")
@@ -95,4 +90,4 @@ def is_api(request: Request) -> bool:
 
 def actor_of(request: Request, user: User) -> Actor:
     """How the audit trail names the user of a request."""
-    return Actor(user.name, "api" if is_api(request) else "dashboard")
+    return Actor(user.name, "api" if is_api(request) else "dashboard", "admin" in user.roles)
