@@ -4,11 +4,13 @@ import asyncio
 import socket
 from contextlib import suppress
 from importlib import import_module
+from importlib.util import find_spec
 from ipaddress import ip_address
 
 import structlog
 
 from node.app.folder.login import Login, publish
+from node.app.folder.oidc_settings import MISSING_EXTRA
 from node.app.folder.settings import Folder, Settings
 from node.engine.capability import Capability
 from node.operator import OperatorBackend
@@ -26,6 +28,7 @@ class Dashboard(Capability):
         self._folder = folder
         self._settings = settings.web
         self._backend = backend
+        self._has_sso = settings.oidc is not None
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -35,6 +38,8 @@ class Dashboard(Capability):
             await asyncio.to_thread(remove_abandoned)
         if not self._settings.enabled:
             return
+        if self._has_sso and find_spec("authlib") is None:
+            log.error("single sign-on is unavailable", why=MISSING_EXTRA)
         listen = self._settings.listen or ANY_PORT
         try:
             with _listener(listen) as listener:

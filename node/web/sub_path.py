@@ -12,7 +12,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 PAGE_TYPES = ("text/html", "text/event-stream")
 # Templates escape quotes, so users' text never matches.
 _URL_START = re.compile(rb'(\s(?:href|src|action|formaction|hx-[a-z:]+)="|\scontent="0;url=)(?=/(?!/))')
-_COOKIE_PATH = re.compile(r"; Path=/(?=;|$)")
+_COOKIE_PATH = re.compile(r"; Path=(/(?=;|$)|(?=/))")
 
 
 class SubPath:
@@ -51,6 +51,8 @@ class SubPath:
             location = location.removeprefix(f"http://{host}")
         if location.startswith("/"):
             headers["location"] = self._prefix + location
+        if "refresh" in headers:
+            headers["refresh"] = headers["refresh"].replace("url=/", f"url={self._prefix}/", 1)
         cookies = headers.getlist("set-cookie")
         del headers["set-cookie"]
         for cookie in cookies:

@@ -24,7 +24,7 @@ VISIT_S = 12 * 3_600
 MAC_DIGITS = 32
 """The MAC is truncated to 128 bits, so that a link fits on a line."""
 
-Use = Literal["link", "visit"]
+Use = Literal["link", "visit", "attempt"]
 
 
 @dataclass(frozen=True, slots=True)

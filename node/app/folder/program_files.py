@@ -48,5 +48,6 @@ def private_paths(folder: Folder, settings: Settings) -> list[Path]:
     paths += [folder.root / "keys", folder.root / "logs"]
     paths += [path for path in folder.root.iterdir() if not path.is_dir()]
     paths += source_files(folder.root, settings)
-    elsewhere = (settings.passphrase_file, os.environ.get("CREDENTIALS_DIRECTORY"))
+    client_secret = None if settings.oidc is None else settings.oidc.client_secret_file
+    elsewhere = (settings.passphrase_file, client_secret, os.environ.get("CREDENTIALS_DIRECTORY"))
     return [*paths, *(folder.root / path for path in elsewhere if path)]

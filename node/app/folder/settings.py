@@ -47,6 +47,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationErr
 
 from node.app.folder.approval_settings import ApprovalSettings
 from node.app.folder.notification_settings import Notifications
+from node.app.folder.oidc_settings import Oidc
 from node.base.addresses import is_address
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
@@ -344,6 +345,7 @@ class Settings(_Strict):
     tasks: Tasks = Tasks()
     approvals: ApprovalSettings = ApprovalSettings()
     web: Web = Web()
+    oidc: Oidc | None = None
     notifications: Notifications = Notifications()
     sources: dict[Annotated[str, AfterValidator(_check_org)], DatabaseSource] = {}
     """Databases, by name. Commands read them each time, so changes need no restart."""
@@ -352,6 +354,8 @@ class Settings(_Strict):
     def _check(self) -> Self:
         if self.learning.engine == "dask" and not (self.compute.scheduler or self.compute.cluster):
             raise ValueError('engine = "dask" in [learning] needs `scheduler` or `cluster` in [compute]')
+        if self.oidc is not None and self.web.listen is None:
+            raise ValueError("[oidc] needs a fixed address to register at the provider; set listen under [web]")
         return self
 
     @property
