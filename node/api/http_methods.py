@@ -57,6 +57,7 @@ _DATA = {
     "data": Annotated[Text, Field(description="One of the `files` of `data.choices`.")],
     "data_set": Annotated[Text, Field(description="One of the `data_sets` of `data.choices`.")],
     "basis": Text,
+    "comment": Text,
     **dict.fromkeys(("read_as", "missing", "real"), Texts),
 }
 _STUDY_DATA = {
@@ -72,6 +73,7 @@ _AMENDMENTS = {
     "cohort": Text | None,
     "k": Number | None,
 }
+_TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
 _REFERENCES = dict[Text, Level] | None
 
 METHODS: Final[Mapping[str, Method]] = {
@@ -145,6 +147,8 @@ METHODS: Final[Mapping[str, Method]] = {
     "programs.allow": Method("Let any job run this job's program here.", shapes.Program, _JOB),
     "models.list": Method("The models of a job's recent rounds, oldest first.", list[shapes.ModelVersion], _JOB),
     "models.download": Method("A model's file.", bytes, {"model": ModelName}),
+    "audit.trail": Method("The audit trail.", shapes.AuditReport, {}, {**_TRAIL_FILTERS, "last": Number}),
+    "audit.export": Method("The audit trail as CSV.", bytes, {}, _TRAIL_FILTERS),
     "model_cards.create": Method("The verifiable card of a job's result, in HTML.", bytes, _JOB),
 }
 

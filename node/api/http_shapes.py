@@ -9,7 +9,7 @@ from pydantic import PlainSerializer
 from typing_extensions import TypedDict
 
 from node.analytics.reports.format1.report import Report
-from node.api import shapes
+from node.api import audit, shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
@@ -19,7 +19,7 @@ _JOB_SUMMARY = (
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited kinds quota used expires_ms "
-    "amends superseded_by"
+    "amends superseded_by about"
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
@@ -40,20 +40,25 @@ LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
 """The fields that hold paths or describe this member's own rows: the permission to see each, and what others get."""
 
 
-def _field(name: str, hint: Any) -> Any:
+def document(name: str, fields: dict[str, Any]) -> Any:
+    """The type of a JSON object with these fields. Before Python 3.12, pydantic needs this `TypedDict`."""
+    return TypedDict(name, fields)  # type: ignore[operator]
+
+
+def _field(shape: type, name: str, hint: Any) -> Any:
     """The context of the serialization is the user's `may`."""
-    if name not in LOCAL_FIELDS:
+    if name not in LOCAL_FIELDS or shape is audit.AuditReport:
         return _public(hint)
     action, blank = LOCAL_FIELDS[name]
     return Annotated[hint, PlainSerializer(lambda value, info: value if info.context(action) else blank, hint)]
 
 
 def _public(shape: Any) -> Any:
-    """A type with only the listed fields, from the `TypedDict` that pydantic needs before Python 3.12."""
+    """The type with only the listed fields."""
     if is_typeddict(shape):
         hints = get_type_hints(shape)
         names = FIELDS[shape].split() if shape in FIELDS else hints
-        public = TypedDict(shape.__name__, {name: _field(name, hints[name]) for name in names})  # type: ignore[operator]
+        public = document(shape.__name__, {name: _field(shape, name, hints[name]) for name in names})
         public.__doc__ = shape.__doc__
         return _PUBLIC.setdefault(shape, public)
     arguments = get_args(shape)
@@ -66,7 +71,7 @@ _PUBLIC: dict[type, Any] = {}
 Status, JobSummary, Job = _public(shapes.Status), _public(shapes.JobSummary), _public(shapes.Job)
 StudySummary, Study = _public(shapes.StudySummary), _public(shapes.Study)
 StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySummary)
-ModelVersion = _public(shapes.ModelVersion)
+ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 
 
 class Identity(TypedDict):

@@ -1,28 +1,24 @@
 """Form handling: maps dashboard forms to methods of the Python client.
 
 A form posts to `/do/TOPIC.METHOD`, with fields named after the method's arguments. If the client asks for confirmation,
-the prompt is shown with a button that resubmits the fields along with a digest of the prompt. If the prompt has changed
-in the meantime, the user is asked again.
+the prompt is shown with a button that resubmits the fields along with a digest of the prompt.
 """
 
-import asyncio
-import hashlib
 import inspect
-from collections.abc import Mapping
-from pathlib import Path
+from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl
 
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member, NotAccepted, Question
+from node.api import InvalidArgument, Member
 from node.api.joining import Invited
-from node.app.folder.data_links import data_files, data_folders
-from node.base.errors import EXPLAINED, ExplainedError
+from node.base.errors import EXPLAINED
 from node.operator import Outcome
+from node.web.dispatch import Unconfirmed, digest_of, method_of, perform
 from node.web.pages import Pages
-from node.web.permissions import Forbidden, assign_proposer, require, require_role, without_paths
+from node.web.permissions import Forbidden, require_role, without_paths
 from node.web.uploads import Uploads
 
 ACTIONS = frozenset(
@@ -58,19 +54,10 @@ LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
 
 
-class Unconfirmed(ExplainedError):
-    """The action needs a confirmation that the user has not given yet."""
-
-    def __init__(self, question: Question) -> None:
-        super().__init__(question.words)
-        self.question = question
-
-
 class Actions:
     """The actions of one member's dashboard."""
 
-    def __init__(self, folder: Path, pages: Pages, uploads: Uploads) -> None:
-        self._folder = folder
+    def __init__(self, pages: Pages, uploads: Uploads) -> None:
         self._pages = pages
         self._uploads = uploads
 
@@ -86,18 +73,11 @@ class Actions:
         logged = request.state.logged
         logged["fields"] = {name: value[:LOGGED_CHARACTERS_MAX] for name, value in fields if name in LOGGED_FIELDS}
 
-        def confirm(question: Question) -> None:
-            if digest_of(question) != confirmed_digest:
-                raise Unconfirmed(question)
-            # These were already shown with the prompt.
-            remarks.clear()
-
-        def say(remark: str) -> None:
-            remarks.append(without_paths(request, remark))
-
         try:
-            async with Member(self._folder, confirm=confirm, say=say) as member:
-                outcome = await self._perform(request, member, action, self._arguments(fields))
+            if action not in ACTIONS:
+                raise InvalidArgument(f"unknown dashboard action: {action}")
+            arguments = self._arguments(fields)
+            outcome = await perform(request, action, arguments, confirmed_digest, remarks, partial(_call, action))
         except Forbidden:
             raise
         except Unconfirmed as unconfirmed:
@@ -131,20 +111,6 @@ class Actions:
             return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
 
-    async def _perform(self, request: Request, member: Member, action: str, arguments: Mapping[str, Any]) -> Any:
-        if action not in ACTIONS:
-            raise InvalidArgument(f"unknown dashboard action: {action}")
-        arguments = await require(request, action, arguments)
-        if action in ("jobs.approve", "studies.approve") and "data" in arguments:
-            await asyncio.to_thread(self._require_offered, arguments["data"])
-        try:
-            outcome = await _call(member, action, arguments)
-        except NotAccepted as error:
-            await assign_proposer(request, action, error.outcome)
-            raise
-        await assign_proposer(request, action, outcome)
-        return outcome
-
     def _arguments(self, fields: list[tuple[str, str]]) -> dict[str, Any]:
         arguments: dict[str, Any] = {}
         for name, value in fields:
@@ -158,24 +124,17 @@ class Actions:
                 arguments[name] = value
         return arguments
 
-    def _require_offered(self, data: object) -> None:
-        """Accept only an upload or an entry of `data/`. The client itself would import any path on this machine."""
-        if not isinstance(data, Path) and data not in (*data_folders(self._folder), *data_files(self._folder)):
-            raise InvalidArgument("Choose a file or folder that is in data/ in the member's folder, or upload a file.")
 
-
-async def _call(member: Member, action: str, arguments: Mapping[str, Any]) -> Any:
-    """Raises `ExplainedError`, `OSError`."""
-    topic, _, name = action.partition(".")
-    method = getattr(getattr(member, topic), name)
+def _call(action: str, request: Request, member: Member, /, **arguments: Any) -> Any:
+    """Call the client with a form's fields."""
+    method = method_of(member, action)
     signature = inspect.signature(method)
     try:
         signature.bind(**arguments)
         typed = {key: _typed(value, signature.parameters[key].annotation) for key, value in arguments.items()}
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"invalid form fields for {action}: {error}") from error
-    outcome = method(**typed)
-    return await outcome if inspect.isawaitable(outcome) else outcome
+    return method(**typed)
 
 
 def _typed(value: Any, annotation: Any) -> Any:
@@ -193,11 +152,6 @@ async def _fields(request: Request) -> list[tuple[str, str]]:
         if len(body) > FORM_BYTES_MAX:
             raise InvalidArgument(f"the form is larger than {FORM_BYTES_MAX:,} bytes")
     return parse_qsl(body.decode(errors="replace"))
-
-
-def digest_of(question: Question) -> str:
-    """A digest that identifies the exact prompt."""
-    return hashlib.sha256(repr(question).encode()).hexdigest()
 
 
 def _local(page: str) -> str:

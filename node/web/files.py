@@ -20,6 +20,8 @@ from node.web.permissions import require
 RESULT_TYPES: dict[Format, str] = {
     "html": "text/html",
     "csv": "text/csv",
+    "txt": "text/plain",
+    "json": "application/json",
     "svg": "image/svg+xml",
     "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
 }
@@ -27,37 +29,52 @@ RESULT_TYPES: dict[Format, str] = {
 
 async def model(request: Request) -> Response:
     """The model of a training round: `/jobs/ID/models/ROUND`."""
-    member: Member = request.app.state.member
-    job = (await member.jobs.get(request.path_params["job"]))["id"]
+    job = (await request.app.state.member.jobs.get(request.path_params["job"]))["id"]
     name = f"{job}/{request.path_params['training_round']}"
     await require(request, "models.download", {"model": name})
-    version, request.state.subject = await member.models.show(name), {"job": job}
-    return FileResponse(version.path, filename=f"{job[:8]}-{version.path.name}")
+    return await model_file(request, name)
+
+
+async def model_file(request: Request, name: str) -> Response:
+    """The model `JOB` or `JOB/ROUND`. The caller has checked the user's permission."""
+    member: Member = request.app.state.member
+    job = (await member.jobs.get(name.partition("/")[0]))["id"]
+    path, request.state.subject = await member.models.file(name), {"job": job}
+    return FileResponse(path, filename=f"{job[:8]}-{path.name}")
 
 
 async def model_card(request: Request) -> Response:
     """The verifiable card of a job's result: `/jobs/ID/card.html`."""
+    return await card_file(request, request.path_params["job"])
+
+
+async def card_file(request: Request, job: str) -> Response:
+    """The card of a job's result."""
     member: Member = request.app.state.member
-    job = request.path_params["job"]
     async with request.app.state.exports:
         page = await member.model_cards.create(job)
+    request.state.subject = {"job": (await member.jobs.get(job))["id"]}
     return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
 
 
 async def query_result(request: Request) -> Response:
     """A query's result: `/queries/ID/result.FORMAT`. The HTML page is verifiable."""
-    member: Member = request.app.state.member
-    kind = request.path_params["format"]
-    if kind not in RESULT_TYPES:
+    if (kind := request.path_params["format"]) not in RESULT_TYPES:
         raise HTTPException(404)
-    query = await member.stats.get(request.path_params["query"])
-    await require(request, "stats.download", {"query": query["id"]})
+    checked = await require(request, "stats.download", {"query": request.path_params["query"]})
+    return await result_file(request, checked["query"], kind)
+
+
+async def result_file(request: Request, id_: str, kind: Format) -> Response:
+    """A finished query's result. The caller has checked the user's permission."""
+    member: Member = request.app.state.member
+    query = await member.stats.get(id_)
     request.state.subject = {"study": query["study"], "query": query["id"]}
     # Otherwise the request would wait for the query.
     if query["state"] in ("waiting", "running"):
         raise InvalidArgument("This query has not finished.")
+    result = await member.stats.result(query["id"])
     async with request.app.state.exports:
-        result = await member.stats.result(query["id"])
         content = await asyncio.to_thread(lambda: result.html() if kind == "html" else render(result.report, kind))
     return Response(content, media_type=RESULT_TYPES[kind], headers=_attachment(f"result-{query['id'][:8]}.{kind}"))
 

@@ -58,11 +58,16 @@ async def audit(member: Member, request: Request) -> PageData:
 
 async def trail_file(request: Request) -> Response:
     """All matching entries of the audit trail: `/history/audit/trail.csv`."""
+    return await trail_csv(request, _filters(request))
+
+
+async def trail_csv(request: Request, filters: Mapping[str, str]) -> Response:
+    """The entries of the audit trail that match the filters of `Audit.export`."""
     member: Member = request.app.state.member
     staging = StagingDirectory()
     try:
         async with request.app.state.exports:
-            await member.audit.export(file := staging.path / "audit-trail.csv", **_filters(request))
+            await member.audit.export(file := staging.path / "audit-trail.csv", **filters)
     except BaseException:
         staging.remove()
         raise

@@ -56,8 +56,8 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (_ALL, ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources", "pages.members")),
     (_ALL, ("pages.history", "ledger.prove_transaction", "ledger.audit", "model_cards.create", "member.status")),
     (_ALL, ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
-    (_ALL, ("stats.list", "stats.get", "member.whoami")),
-    (Rule(("auditor",)), ("audit.trail",)),
+    (_ALL, ("stats.list", "stats.get", "member.whoami", "calls.wait", "api.document")),
+    (Rule(("auditor",)), ("audit.trail", "audit.export")),
     # Analysis.
     (_ANALYST, ("studies.propose", "jobs.propose", "uploads")),
     (Rule(assigned="study"), ("studies.amend", *QUERIES_AND_VALIDATION)),
@@ -85,7 +85,7 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
 )
 PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, actions in _ROWS for action in actions}
 ARGUMENTS: Final = {"data": "server.files", "allow_without_me": "studies.allow_without"}
-"""Arguments that are an action of their own, whichever method takes them."""
+"""Arguments that are an action of their own, whichever method takes them. The audit's `data` is only a filter."""
 PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
     "studies.propose": "study",
     "jobs.propose": "job",
@@ -118,7 +118,7 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
     """
     user, member, checked = require_role(request, action), request.app.state.member, dict(arguments or {})
     for name, needed in ARGUMENTS.items():
-        if checked.get(name) and not user.may(needed):
+        if checked.get(name) and not user.may(needed) and not action.startswith("audit."):
             raise Forbidden(f"Only an admin may use the option {name.replace('_', '-')}.")
     if not user.may("server.files"):
         if checked.get("file") is not None and not isinstance(checked["file"], Path):

@@ -22,6 +22,8 @@ from node.operator.in_process import InProcessClient
 from node.web import data, files, history, jobs, members, overview, resources, studies
 from node.web.access_log import AccessLog
 from node.web.actions import Actions
+from node.web.api.calls import Calls
+from node.web.api.endpoints import Api
 from node.web.guard import Guard
 from node.web.pages import Pages, View
 from node.web.sessions import Sessions
@@ -41,15 +43,17 @@ class _Number(IntegerConvertor):
 register_url_convertor("number", _Number())
 
 
-def application(member: Member, org: str, folder: Path, login: Login, uploads: Uploads, access_log: AccessLog) -> Guard:
+def application(
+    member: Member, org: str, folder: Path, login: Login, uploads: Uploads, calls: Calls, access_log: AccessLog
+) -> Guard:
     """Build the dashboard's ASGI application."""
     pages = Pages(member, org)
-    app = Starlette(routes=routes(folder, pages, uploads), exception_handlers=pages.exception_handlers)
+    app = Starlette(routes=routes(pages, uploads, calls), exception_handlers=pages.exception_handlers)
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
     return Guard(app, login, Sessions(login, Users(Folder(folder))), access_log, pages.notice)
 
 
-def routes(folder: Path, pages: Pages, uploads: Uploads) -> list[Route | Mount]:
+def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
     """All routes. The name of each is its action in `node.web.permissions`."""
 
     def page(path: str, view: View, action: str) -> Route:
@@ -81,8 +85,9 @@ def routes(folder: Path, pages: Pages, uploads: Uploads) -> list[Route | Mount]:
         page("/history/audit", history.audit, "ledger.audit"),
         Route("/history/audit/trail.csv", history.trail_file, name="audit.trail"),
         Route("/history/audit/file", files.audit, name="ledger.audit"),
-        Route("/do/{action}", Actions(folder, pages, uploads).submit, methods=["POST"], name="dispatch"),
+        Route("/do/{action}", Actions(pages, uploads).submit, methods=["POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
+        *Api(uploads, calls).routes(),
         Mount("/static", StaticFiles(directory=STATIC), name="static"),
     ]
 
@@ -92,11 +97,12 @@ async def serve(
 ) -> None:
     """Serve the dashboard until cancelled."""
     uploads, access_log = Uploads(upload_bytes_max), AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
+    calls = Calls()
     try:
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
             org = read_settings(folder.root).org
             config = uvicorn.Config(
-                SubPath(application(member, org, folder.root, login, uploads, access_log), login.prefix),
+                SubPath(application(member, org, folder.root, login, uploads, calls, access_log), login.prefix),
                 log_config=None,
                 log_level="critical",
                 access_log=False,
@@ -116,6 +122,7 @@ async def serve(
                 server.should_exit = True
                 await serving
     finally:
+        calls.close()
         uploads.close()
         access_log.close()
 

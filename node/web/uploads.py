@@ -16,10 +16,17 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
 
 from node.api import InvalidArgument
+from node.api.http_methods import UPLOADS_MAX
+from node.base.errors import ExplainedError
+from node.operator.actor import caller
 from node.web.staging import StagingDirectory
 
-PENDING_MAX = 8
-"""The limit on uploads awaiting confirmation. Beyond it, the oldest is deleted."""
+PENDING_MAX = UPLOADS_MAX
+"""The limit on one user's uploads that await their action. Beyond it, that user's oldest is deleted."""
+RECEIVING_MAX = 4
+"""The limit on one user's concurrent uploads."""
+USER_SHARE, TOTAL_SHARE = RECEIVING_MAX, 3 * RECEIVING_MAX
+"""The space for one user's uploads, and for everyone's, in multiples of the largest file."""
 KEPT_S = 3_600.0
 """How long an upload is kept without confirmation."""
 IDLE_S = 60.0
@@ -27,19 +34,26 @@ IDLE_S = 60.0
 NAME_BYTES_MAX = 255
 
 
-class _TooLarge(Exception):
-    """An upload exceeds the size limit."""
+class UploadFailed(ExplainedError):
+    """An upload was not stored; `status` is the HTTP status."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
 
 
 @dataclass(slots=True)
 class _Upload:
+    user: str
     directory: StagingDirectory
     path: Path
-    expiry: asyncio.TimerHandle
+    size: int = 0
+    expiry: asyncio.TimerHandle | None = None
+    """None while it is being received."""
 
 
 class Uploads:
-    """The uploads of one dashboard."""
+    """The uploads of one dashboard. Each belongs to the user who sent it."""
 
     def __init__(self, bytes_max: int) -> None:
         """`bytes_max` limits the size of each file."""
@@ -48,69 +62,94 @@ class Uploads:
 
     async def upload(self, request: Request) -> Response:
         """The endpoint `/uploads/NAME`: stores the raw request body and responds with its token, or with an error."""
-        name = request.path_params["name"]
-        if name in (".", "..") or "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
-            return PlainTextResponse("This file name cannot be used. Rename the file.", 400)
         try:
-            return PlainTextResponse(await self._store(request, name))
-        except _TooLarge:
-            return PlainTextResponse(
-                f"The file is larger than {self._bytes_max:,} bytes. Raise upload_bytes under [web] in node.toml, "
-                "or use the command line.",
-                413,
-            )
-        except (ClientDisconnect, TimeoutError):
-            return PlainTextResponse("The upload was interrupted. Try again.", 408)
+            return PlainTextResponse(await self.store(request))
+        except UploadFailed as error:
+            return PlainTextResponse(str(error), error.status)
+
+    async def store(self, request: Request) -> str:
+        """Keep the request's body and return its token. Raises `UploadFailed`, and then nothing remains."""
+        name, user, token = request.path_params["name"], caller().name, secrets.token_urlsafe(16)
+        if name in (".", "..") or "\0" in name or len(name.encode()) > NAME_BYTES_MAX:
+            raise UploadFailed(400, "This file name cannot be used. Rename the file.")
+        if sum(upload.user == user and upload.expiry is None for upload in self._pending.values()) >= RECEIVING_MAX:
+            raise UploadFailed(429, f"Upload at most {RECEIVING_MAX} files at a time.")
+        # The HTTP server has verified that this header is a number.
+        self._require_size(int(request.headers.get("content-length", 0)))
+        try:
+            with ExitStack() as on_failure:
+                # One directory per upload preserves the file name, which the client uses.
+                directory = StagingDirectory()
+                upload = self._pending[token] = _Upload(user, directory, directory.path / name)
+                on_failure.callback(self.remove, [token])
+                await self._receive(request, upload)
+                on_failure.pop_all()
+        except (ClientDisconnect, TimeoutError) as error:
+            raise UploadFailed(408, "The upload was interrupted. Try again.") from error
         except OSError as error:
-            return PlainTextResponse(f"The file cannot be stored in the temporary directory: {error.strerror}.", 507)
+            message = f"The file cannot be stored in the temporary directory: {error.strerror}."
+            raise UploadFailed(507, message) from error
+        upload.expiry = self._expiry(token)
+        self.remove(self._received(user)[:-PENDING_MAX])
+        return token
 
     def path(self, token: str) -> Path:
         """The file with this token, which is kept for another `KEPT_S`. Raises `InvalidArgument` if it is gone."""
         upload = self._pending.get(token)
-        if upload is None:
+        if upload is None or upload.expiry is None or upload.user != caller().name:
             raise InvalidArgument("the upload has expired; choose the file again")
         upload.expiry.cancel()
         upload.expiry = self._expiry(token)
         return upload.path
 
     def remove(self, tokens: Iterable[str]) -> None:
-        """Delete the files with these tokens."""
+        """Delete the current user's files with these tokens."""
         for token in tokens:
-            if (upload := self._pending.pop(token, None)) is not None:
-                upload.expiry.cancel()
-                upload.directory.remove()
+            if token in self._pending and self._pending[token].user == caller().name:
+                self._delete(token)
 
     def close(self) -> None:
         """Delete all files."""
-        self.remove(list(self._pending))
+        for token in list(self._pending):
+            self._delete(token)
 
-    async def _store(self, request: Request, name: str) -> str:
-        """Keep the request's body and return its token. Nothing remains if that fails or is cancelled."""
-        # The HTTP server has verified that this header is a number.
-        if int(request.headers.get("content-length", 0)) > self._bytes_max:
-            raise _TooLarge
-        # One directory per upload preserves the file name, which the client uses.
-        directory, token = StagingDirectory(), secrets.token_urlsafe(16)
-        with ExitStack() as on_failure:
-            on_failure.callback(directory.remove)
-            await self._receive(request, directory.path / name)
-            on_failure.pop_all()
-        self._pending[token] = _Upload(directory, directory.path / name, self._expiry(token))
-        self.remove(list(self._pending)[:-PENDING_MAX])
-        return token
+    def _delete(self, token: str) -> None:
+        upload = self._pending.pop(token)
+        if upload.expiry is not None:
+            upload.expiry.cancel()
+        upload.directory.remove()
 
-    async def _receive(self, request: Request, path: Path) -> None:
-        size, chunks = 0, request.stream()
-        async with await anyio.open_file(path, "xb") as file:
+    async def _receive(self, request: Request, upload: _Upload) -> None:
+        chunks = request.stream()
+        async with await anyio.open_file(upload.path, "xb") as file:
             while True:
                 async with asyncio.timeout(IDLE_S):
                     chunk = await anext(chunks, None)
                 if chunk is None:
                     return
-                size += len(chunk)
-                if size > self._bytes_max:
-                    raise _TooLarge
+                upload.size += len(chunk)
+                self._require_size(upload.size)
+                self._make_room(upload.user)
                 await file.write(chunk)
 
+    def _require_size(self, size: int) -> None:
+        if size > self._bytes_max:
+            raise UploadFailed(
+                413,
+                f"The file is larger than {self._bytes_max:,} bytes. Raise upload_bytes under [web] in node.toml, "
+                "or use the command line.",
+            )
+
+    def _make_room(self, user: str) -> None:
+        """Delete the user's oldest uploads beyond its share, but never those of others."""
+        while sum(each.size for each in self._pending.values() if each.user == user) > USER_SHARE * self._bytes_max:
+            self._delete(self._received(user)[0])
+        if sum(each.size for each in self._pending.values()) > TOTAL_SHARE * self._bytes_max:
+            raise UploadFailed(507, "The space for uploads is in use. Try again later.")
+
+    def _received(self, user: str) -> list[str]:
+        """The tokens of the user's complete uploads, oldest first."""
+        return [token for token, upload in self._pending.items() if upload.user == user and upload.expiry is not None]
+
     def _expiry(self, token: str) -> asyncio.TimerHandle:
-        return asyncio.get_running_loop().call_later(KEPT_S, self.remove, [token])
+        return asyncio.get_running_loop().call_later(KEPT_S, self._delete, token)

@@ -1,0 +1,124 @@
+"""The API's methods that are not just the `node.api` method of the same name."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from node.api import Member, Outcome
+from node.api.http_methods import METHODS, WAIT_S_MAX
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.settings import Folder
+from node.base.threads import run_in_thread
+from node.web import files, history
+from node.web.approvals import offered_paths, usable_data_sets
+from node.web.dispatch import Operation
+from node.web.permissions import QUERIES_AND_VALIDATION
+from node.web.staging import StagingDirectory
+
+
+async def _whoami(request: Request, member: Member) -> dict[str, Any]:
+    user = request.state.user
+    return {
+        "name": user.name,
+        "org": (await member.status())["org"],
+        "roles": sorted(user.roles),
+        "studies": sorted(user.studies),
+        "methods": [method for method in METHODS if user.may(method, is_assigned=True)],
+    }
+
+
+async def _waiting(request: Request, member: Member) -> dict[str, Any]:
+    org, (studies, queries) = (await member.status())["org"], await member.studies.waiting()
+    proposed = [job for job in await member.jobs.list() if job["state"] == "proposed"]
+    jobs = [job for job in proposed if org in job["participants"] and org not in job["approved"]]
+    return {"studies": studies, "queries": queries, "jobs": jobs}
+
+
+async def _data_choices(request: Request, member: Member) -> dict[str, list[str]]:
+    offered = partial(offered_paths, request.app.state.folder, with_folders=True)
+    return {
+        "data_sets": await usable_data_sets(member, (await member.status())["org"]),
+        "files": await run_in_thread(offered) if request.state.user.may("server.files") else [],
+    }
+
+
+async def _propose_study(request: Request, member: Member, text: str) -> Outcome:
+    with _study_file(text) as file:
+        return await member.studies.propose(file)
+
+
+async def _amend_study(request: Request, member: Member, text: str | None = None, **changes: Any) -> Outcome:
+    # The first import loads pyarrow, which takes too long for the event loop.
+    await run_in_thread(partial(import_module, "node.analytics.data.amending"))
+    if text is None:
+        return await member.studies.amend(**changes)
+    with _study_file(text) as file:
+        return await member.studies.amend(file=file, **changes)
+
+
+@contextmanager
+def _study_file(text: str) -> Iterator[Path]:
+    directory = StagingDirectory()
+    try:
+        (file := directory.path / "study.toml").write_bytes(text.encode())
+        yield file
+    finally:
+        directory.remove()
+
+
+async def _query(method: str, request: Request, member: Member, wait_s: float = WAIT_S_MAX, **query: Any) -> Any:
+    result = await getattr(member.stats.within(wait_s), method.removeprefix("stats."))(**query)
+    # The guard records only files.
+    subject = {"action": method, "study": (await member.stats.get(result.id))["study"], "query": result.id}
+    await run_in_thread(partial(AuditTrail(Folder(request.app.state.folder)).require, "downloaded", **subject))
+    return {"id": result.id, "report": result.report}
+
+
+async def _propose_job(
+    request: Request, member: Member, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
+) -> Outcome:
+    await run_in_thread(partial(import_module, "node.api.job_proposals"))
+    return await member.jobs.propose_prepared(job, start, files)
+
+
+async def _program(method: str, request: Request, member: Member, job: str) -> dict[str, Any]:
+    program = await getattr(member.programs, method)((await member.jobs.get(job))["id"])
+    return {"digest": program.digest, "source": program.source, "allowed": member.programs.is_allowed(program)}
+
+
+async def _result_file(request: Request, member: Member, query: str, format: Any) -> Response:
+    return await files.result_file(request, query, format)
+
+
+async def _trail(request: Request, member: Member, **filters: Any) -> Any:
+    async with request.app.state.exports:
+        return await member.audit.trail(**filters)
+
+
+async def _trail_file(request: Request, member: Member, **filters: str) -> Response:
+    return await history.trail_csv(request, filters)
+
+
+OPERATIONS: Final[Mapping[str, Operation]] = {
+    "member.status": lambda _, member: member.status(),
+    "member.whoami": _whoami,
+    "member.waiting": _waiting,
+    "data.choices": _data_choices,
+    "studies.propose": _propose_study,
+    "studies.amend": _amend_study,
+    **{method: partial(_query, method) for method in (*QUERIES_AND_VALIDATION, "stats.result")},
+    "stats.download": _result_file,
+    "jobs.propose": _propose_job,
+    "programs.get": partial(_program, "get"),
+    "programs.allow": partial(_program, "allow"),
+    "models.download": lambda request, _, model: files.model_file(request, model),
+    "audit.trail": _trail,
+    "audit.export": _trail_file,
+    "model_cards.create": lambda request, _, job: files.card_file(request, job),
+}

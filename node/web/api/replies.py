@@ -1,0 +1,90 @@
+"""Turns results and errors into replies, without the paths of the server."""
+
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, Final
+
+import structlog
+from pydantic_core import to_json
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+
+from node.api import DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
+from node.api.errors import QueryPending
+from node.app.folder.audit_trail import TrailUnwritable
+from node.app.folder.settings import SettingsError
+from node.base.errors import ExplainedError
+from node.web.api.schemas import reply_of
+from node.web.dispatch import Unconfirmed, digest_of
+from node.web.permissions import Forbidden, without_paths
+from node.web.uploads import UploadFailed
+
+log = structlog.get_logger()
+
+_TYPES: Final = {413: "TooLarge", 500: "ServerError", 503: "DaemonUnreachable"}
+"""The statuses whose error type is not their standard phrase."""
+
+
+def refusal(status: int, message: str) -> Response:
+    """An error that no exception of the Python client stands for."""
+    kind = _TYPES.get(status) or HTTPStatus(status).phrase.replace(" ", "")
+    return _json({"error": {"type": kind, "message": message}, "notices": []}, status)
+
+
+def unfinished(method: str, arguments: dict[str, str], notices: Sequence[str] = ()) -> Response:
+    """Tell the client which call to repeat."""
+    return _json({"poll": {"method": method, "arguments": arguments}, "notices": notices}, 202)
+
+
+def success(request: Request, method: str, result: Any, notices: Sequence[str] = ()) -> Response:
+    """A file, or the fields of a result that the user may see. Blocking."""
+    if isinstance(result, Response):
+        return result
+    if isinstance(result, Outcome):
+        result = _outcome(request, result)
+    reply = {"result": result, "notices": list(notices)}
+    return _json(reply_of(method).dump_python(reply, context=request.state.user.may), 200)
+
+
+def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> Response:
+    """Only an error that was written for users is passed on. The others go to the daemon's log."""
+    kind, status = type(error).__name__, 422
+    details: dict[str, Any] = {}
+    match error:
+        case QueryPending():
+            return unfinished("stats.result", {"query": error.query}, notices)
+        case HTTPException():
+            return refusal(error.status_code, error.detail)
+        case UploadFailed():
+            return refusal(error.status, str(error))
+        case DaemonUnreachable():
+            return refusal(503, "The daemon did not answer. The call may have taken effect; check before repeating it.")
+        case _ if isinstance(error, SettingsError | TrailUnwritable) or not isinstance(error, ExplainedError):
+            log.error("an API call failed", path=request.scope["path"], exc_info=error)
+            return refusal(500, "The call failed on the server. Its administrator finds the cause in the daemon's log.")
+        case Forbidden():
+            status = 403
+        case Unconfirmed(question=question):
+            kind, status = "Question", 409
+            shown = {name: getattr(question, name) for name in ("words", "subject", "columns")}
+            shown["rows"] = [list(map(str, row)) for row in question.rows]
+            shown["notes"] = [without_paths(request, note) for note in question.notes]
+            details = {"question": shown, "digest": digest_of(question)}
+        case QueryBlocked():
+            details = {"query": error.query, "rule": error.rule}
+        case QueryFailed():
+            details = {"query": error.query}
+        case NotAccepted():
+            details = {"outcome": _outcome(request, error.outcome)}
+    message = without_paths(request, str(error))
+    return _json({"error": {"type": kind, "message": message, **details}, "notices": notices}, status)
+
+
+def _outcome(request: Request, outcome: Outcome) -> dict[str, Any]:
+    fields = {name: getattr(outcome, name) for name in ("id", "final", "height", "accepted", "code", "reason")}
+    return {**fields, "notes": [without_paths(request, note) for note in outcome.notes]}
+
+
+def _json(document: object, status: int) -> Response:
+    return Response(to_json(document, inf_nan_mode="strings"), status, media_type="application/json")

@@ -1,0 +1,99 @@
+"""The types of requests and replies, and the OpenAPI document that describes them."""
+
+from functools import cache
+from typing import Annotated, Any, Final, NotRequired
+
+from pydantic import ConfigDict, Field, TypeAdapter, with_config
+from pydantic.json_schema import JsonSchemaMode
+from typing_extensions import TypedDict
+
+from node.api import http_shapes as shapes
+from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
+
+_Confirmed = Annotated[str, Field(max_length=64, description="The `digest` of the question that you confirm.")]
+_FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
+
+
+class Unfinished(TypedDict):
+    """The call continues. Call `poll` until the status is no longer 202."""
+
+    poll: shapes.Poll
+    notices: list[str]
+
+
+class Failed(TypedDict):
+    """The call failed. With status 409, repeat it with `confirmed` once you agree to the question."""
+
+    error: shapes.Error
+    notices: list[str]
+
+
+@cache
+def arguments_of(method: str) -> TypeAdapter[dict[str, Any]]:
+    """The type of a request's body."""
+    optional = {**METHODS[method].optional, "confirmed": _Confirmed}
+    fields = {**METHODS[method].required, **{name: NotRequired[hint] for name, hint in optional.items()}}
+    shape = shapes.document(f"{_title(method)}Arguments", fields)
+    return TypeAdapter(with_config(ConfigDict(extra="forbid", strict=True))(shape))
+
+
+@cache
+def reply_of(method: str) -> TypeAdapter[dict[str, Any]]:
+    """The type of a successful reply. Serializing it drops unlisted fields."""
+    result = str if method == "uploads" else METHODS[method].result
+    return TypeAdapter(shapes.document(f"{_title(method)}Reply", {"result": result, "notices": list[str]}))
+
+
+@cache
+def openapi() -> dict[str, Any]:
+    """The OpenAPI 3.1 document. Blocking."""
+    adapters: dict[str, TypeAdapter[Any]] = {
+        "202": TypeAdapter(Unfinished),
+        "default": TypeAdapter(Failed),
+        "uploads": reply_of("uploads"),
+        **{name: reply_of(name) for name, method in METHODS.items() if method.result is not bytes},
+        **{f"{name}()": arguments_of(name) for name in METHODS},
+    }
+    mode: JsonSchemaMode = "validation"
+    schemas, definitions = TypeAdapter.json_schemas(
+        [(key, mode, adapter) for key, adapter in adapters.items()], ref_template="#/components/schemas/{model}"
+    )
+    content = {key: {"application/json": {"schema": schema}} for (key, _), schema in schemas.items()}
+
+    def operation(name: str, summary: str, body: dict[str, Any]) -> dict[str, Any]:
+        return {
+            "operationId": name.replace(".", "_"),
+            "tags": [name.partition(".")[0]],
+            "summary": summary,
+            "requestBody": {"required": True, "content": body},
+            "responses": {
+                "200": {"description": "The result.", "content": content.get(name, _FILE)},
+                "202": {"description": f"Not finished within {WAIT_S_MAX:.0f} seconds.", "content": content["202"]},
+                "default": {"description": "An error, or a question.", "content": content["default"]},
+            },
+        }
+
+    paths: dict[str, Any] = {
+        path_of(name).removeprefix(PREFIX): {"post": operation(name, method.summary, content[f"{name}()"])}
+        for name, method in METHODS.items()
+    }
+    paths["/uploads/{name}"] = {
+        "parameters": [{"name": "name", "in": "path", "required": True, "schema": {"type": "string"}}],
+        "post": operation("uploads", "Store a file for one later call. The result names it there.", _FILE),
+    }
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Lepton", "version": "1"},
+        # Relative to this document, so it holds under a proxy's sub-path.
+        "servers": [{"url": "."}],
+        "security": [{"token": []}],
+        "paths": paths,
+        "components": {
+            "schemas": definitions["$defs"],
+            "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
+        },
+    }
+
+
+def _title(method: str) -> str:
+    return method.title().replace(".", "").replace("_", "")

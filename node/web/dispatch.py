@@ -1,0 +1,89 @@
+"""Performs a user's action with the Python client, for the dashboard's forms and the HTTP API alike.
+
+If the client asks for confirmation, the action ends with the question. The user repeats it with the question's digest,
+and is asked again if the question has changed in the meantime.
+"""
+
+import asyncio
+import hashlib
+import inspect
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from starlette.requests import Request
+
+from node.api import InvalidArgument, Member, NotAccepted, Question
+from node.app.folder.data_links import data_files, data_folders
+from node.base.errors import ExplainedError
+from node.web.permissions import Forbidden, assign_proposer, require, without_paths
+
+Operation = Callable[..., Any]
+"""Takes the request, a `Member` and the action's keyword arguments."""
+
+
+class Unconfirmed(ExplainedError):
+    """The action needs a confirmation that the user has not given yet."""
+
+    def __init__(self, question: Question) -> None:
+        super().__init__(question.words)
+        self.question = question
+
+
+async def perform(
+    request: Request,
+    action: str,
+    arguments: Mapping[str, Any],
+    confirmed: str,
+    notices: list[str],
+    operation: Operation | None = None,
+) -> Any:
+    """Check the user's permission, then call `operation` or else the client's method of the action's name.
+
+    `confirmed` is the digest of a question, and `notices` receives what the client says.
+    Raises `Forbidden`, `Unconfirmed`, and the client's errors.
+    """
+
+    def confirm(question: Question) -> None:
+        if digest_of(question) != confirmed:
+            raise Unconfirmed(question)
+        # These were already shown with the question.
+        notices.clear()
+
+    folder, checked = request.app.state.folder, await require(request, action, arguments)
+    if action in ("jobs.approve", "studies.approve", "studies.review") and checked.get("data"):
+        await asyncio.to_thread(_require_offered, folder, checked["data"])
+    if action in ("jobs.withdraw", "jobs.stop") and not request.state.user.may("jobs.leave"):
+        await _require_own(request.app.state.member, checked["job"])
+    async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
+        try:
+            result = operation(request, member, **checked) if operation else method_of(member, action)(**checked)
+            result = await result if inspect.isawaitable(result) else result
+        except NotAccepted as error:
+            await assign_proposer(request, action, error.outcome)
+            raise
+    await assign_proposer(request, action, result)
+    return result
+
+
+def method_of(member: Member, action: str) -> Any:
+    """The client's method for an action such as `jobs.stop`."""
+    topic, _, name = action.partition(".")
+    return getattr(getattr(member, topic), name)
+
+
+def digest_of(question: Question) -> str:
+    """A digest that identifies the exact question."""
+    return hashlib.sha256(repr(question).encode()).hexdigest()
+
+
+async def _require_own(member: Member, job: str) -> None:
+    """While the ledger stalls, the daemon takes an attempt to end another member's job as a withdrawal of consent."""
+    if (proposer := (await member.jobs.get(job))["proposer"]) != (await member.status())["org"]:
+        raise Forbidden(f"Only {proposer}, which proposed the job, can end it. An approver can refuse or leave it.")
+
+
+def _require_offered(folder: Path, data: object) -> None:
+    """Accept only an upload or an entry of `data/`. The client itself would import any path on this machine."""
+    if not isinstance(data, Path) and data not in (*data_folders(folder), *data_files(folder)):
+        raise InvalidArgument("Choose a file or folder that is in data/ in the member's folder, or upload a file.")
