@@ -1,7 +1,7 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -94,6 +94,24 @@ class Refreshed:
     outcome: Outcome | None
     """The registration of the new version; None if the result has not changed, so that nothing was added."""
     column_changes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Excluded:
+    """The result of excluding persons from a data set."""
+
+    version: int
+    """The latest version in the vault, which has none of the persons."""
+    rows: int
+    """How many rows were removed. If none, no version was added."""
+    unmatched: tuple[str, ...]
+    """The new ids that no version has. They are kept out of later versions too."""
+    stopped: tuple[str, ...]
+    """The jobs and tasks that have ended at this member, and the studies that are paused."""
+    outcome: Outcome | None
+    """The registration of the version, if this call registered it."""
+    is_pending: bool
+    """Whether the version has yet to be registered. Repeat the call for that."""
 
 
 class Data:
@@ -285,15 +303,38 @@ class Data:
         new = NewVersion(short_name, latest.label, latest.purpose, latest.place, origin.schema, holders)
         snapshot = await run_query(session, origin.source, origin.query, progress)
         with snapshot.file:
-            if snapshot.file.digest == origin.digest and latest.transaction is not None:
+            is_current = latest.transaction is not None and vault.exclusions.retired_by(latest.root) is None
+            if snapshot.file.digest == origin.digest and is_current:
                 return Refreshed(latest.number, snapshot.rows, None)
             changes = column_changes(latest.columns, as_stream(snapshot, short_name).columns)
             for change in changes:
                 session.say(change)
-            version, outcome = await self._register_snapshot(
-                vault, snapshot, origin.source, origin.query, new, progress
-            )
+            try:
+                version, outcome = await self._register_snapshot(
+                    vault, snapshot, origin.source, origin.query, new, progress
+                )
+            except DuplicateVersion:
+                # Only the rows of excluded persons have changed.
+                return Refreshed(latest.number, snapshot.rows, None)
         return Refreshed(version.number, snapshot.rows, outcome, changes)
+
+    async def exclude(
+        self, name: str, *, column: str, ids: Path | str | Iterable[str | int], read_as: Sequence[str] = ()
+    ) -> Excluded:
+        """Add a version without some persons, keep them out of later ones, and stop using the earlier ones.
+
+        It takes effect at once, even without the daemon or the ledger, and cannot be undone. Jobs on an earlier version
+        end at this member, and studies pause until `studies.approve` resumes them. See docs/opt-out.md.
+
+        Args:
+            name: One of this member's data sets.
+            column: The column that identifies persons.
+            ids: The ids, or the path of a file that has one on each line, or of a table that has the column.
+        """
+        # Imported lazily: loads pyarrow.
+        from node.api.data_exclusion import exclude
+
+        return await exclude(self._session, name, column, ids, read_as)
 
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks."""
@@ -384,11 +425,11 @@ class Data:
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
             return (), ()
-        org = self._session.settings.org_id
+        org, approvals = self._session.settings.org_id, Folder(self._session.folder).approvals
         with closing(SqliteReader(ledger, frozen=True)) as state:
-            ending = tuple(uses_of(state, org, version.data, version.root))
+            ending = tuple(uses_of(state, org, approvals, version.data, version.root))
             pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(Folder(self._session.folder)))
-            return ending, tuple(remaining_uses(pending, org, version, stored))
+            return ending, tuple(remaining_uses(pending, org, approvals, version, stored))
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:

@@ -3,6 +3,7 @@
 import shlex
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
 from node.api.arguments import require_none
@@ -10,6 +11,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
+from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
@@ -53,14 +55,27 @@ async def describe_version(
 async def register_version(
     session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
 ) -> tuple[Version, Outcome]:
-    """Confirm, encrypt and publish a version, and ask for its replicas."""
-    session.confirm(Question(_confirmation_fields(new, content)))
-    advance = progress_counter(progress, content.plain_bytes)
-    version = await run_in_thread(lambda: _add(vault, content, new, advance, origin))
+    """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
+    # Imported lazily: loads pyarrow.
+    from node.api.data_filtering import filtering
+
+    folder = Folder(session.folder)
+    with vault.exclusions.locked(new.name), ExitStack() as stack:
+        filtered = await run_in_thread(lambda: stack.enter_context(filtering(vault, folder, new.name, content)))
+        for note in filtered.notes:
+            session.say(note)
+        session.confirm(Question(_confirmation_fields(new, filtered.content)))
+        advance = progress_counter(progress, filtered.content.plain_bytes)
+        version = await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
+    return version, await publish_version(session, vault, version, new)
+
+
+async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:
+    """Register a version of the vault, and ask for its replicas."""
     outcome = await session.submit("sharing", "register", registration(version, new.schema))
     vault.published(version, outcome.transaction)
     await Sharing(session).ask_for_copies(new.name, version.root, new.holders)
-    return version, outcome
+    return outcome
 
 
 def require_known_kind(source: Source, protocol: int) -> None:
@@ -73,7 +88,7 @@ def require_known_kind(source: Source, protocol: int) -> None:
         )
 
 
-def _add(
+def add_version(
     vault: Vault, content: Content, new: NewVersion, progress: Callable[[int], None], origin: bytes | None
 ) -> Version:
     """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""

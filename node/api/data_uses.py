@@ -2,9 +2,12 @@
 
 import shlex
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from node.app.daemon.queries.grants import read_grants
+from node.app.folder.approved_data import fingerprint_of, read_selection
 from node.app.folder.withdrawals import Withdrawal
 from node.app.tasks.policy import versions_read
 from node.base.codec import encode
@@ -15,6 +18,7 @@ from node.ledger.contracts import studies, tasks, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState
 from node.ledger.contracts.training import JobState
+from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,9 +29,11 @@ class Use:
     effect: str
     withdrawal: Withdrawal | None = None
     """What tells the other members not to wait for this one."""
+    pause: str = ""
+    """The effect of an exclusion of persons, if that is another."""
 
 
-def uses_of(state: StateReader, org: OrgId, data: str, root: Digest) -> Iterator[Use]:
+def uses_of(state: StateReader, org: OrgId, approvals: Path, data: str, root: Digest) -> Iterator[Use]:
     """The uses of the version of `owner/name` with this fingerprint."""
     jobs = view(state, training.CONTRACT)
     for job in filter(None, (training.job(jobs, id_) for id_ in training.job_ids_beginning(jobs, ""))):
@@ -41,9 +47,11 @@ def uses_of(state: StateReader, org: OrgId, data: str, root: Digest) -> Iterator
             yield Use(name, f"This member leaves {name}. Its earlier updates remain in the model.", leave)
     for study in studies.studies_of(view(state, studies.CONTRACT), org):
         approval = study.approval_of(org)
-        if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None and approval.data == root:
+        if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None:
             name = f"study {study.id.hex()[:8]} ({study.terms.name})"
-            yield Use(name, f"This member answers no more queries in {name}.")
+            pause = f"This pauses {name} until an approver runs: lepton study approve {study.id.hex()[:8]}"
+            if _data_of(approvals, study.id, approval.data) == root:
+                yield Use(name, f"This member answers no more queries in {name}.", pause=pause)
     book = view(state, tasks.NAME)
     for id_ in tasks.active(book):
         task = tasks.task(book, id_)
@@ -52,10 +60,20 @@ def uses_of(state: StateReader, org: OrgId, data: str, root: Digest) -> Iterator
             yield Use(name, f"This member runs and releases nothing more for {name}.")
 
 
-def remaining_uses(state: StateReader, org: OrgId, deleted: Version, stored: Sequence[Version]) -> Iterator[str]:
+def _data_of(approvals: Path, study: Digest, approved: Digest) -> Digest:
+    """A study that was resumed after an exclusion has other data than the ledger says."""
+    with suppress(LearnerError):
+        if (selection := read_selection(approvals, study, approved)) is not None:
+            return fingerprint_of(selection) or approved
+    return approved
+
+
+def remaining_uses(
+    state: StateReader, org: OrgId, approvals: Path, deleted: Version, stored: Sequence[Version]
+) -> Iterator[str]:
     """Notes on what deleting one of the `stored` versions does not end: the others, and the grants of the data set."""
     for other in (version for version in stored if version.number != deleted.number):
-        users = ", ".join(use.name for use in uses_of(state, org, other.data, other.root))
+        users = ", ".join(use.name for use in uses_of(state, org, approvals, other.data, other.root))
         command = f"lepton data remove {shlex.quote(other.data)} --version {other.number}"
         in_use = f", in use by {users}" if users else ""
         yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: {command}"

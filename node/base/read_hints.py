@@ -5,6 +5,14 @@ from collections.abc import Sequence
 
 LEGACY_MATCHING = "matching=0.4"
 """Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
+ZEROED = "zeroed="
+"""Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
+
+
+def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:
+    """The excluded rows and persons that these hints state."""
+    counts = [hint.removeprefix(ZEROED).partition(",") for hint in read_as if hint.startswith(ZEROED)]
+    return (int(counts[-1][0]), int(counts[-1][2])) if counts else (0, 0)
 
 
 def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[str, ...]:

@@ -36,6 +36,8 @@ class StudySummary(TypedDict):
     """The owners that have approved it."""
     awaited: list[str]
     """The owners that have not decided yet."""
+    paused: bool
+    """Whether this member has excluded persons from its data, and must approve the study again to resume it."""
     kinds: list[str]
     """The kinds of query that are approved automatically."""
     quota: int

@@ -1,6 +1,9 @@
 """Reads CSV, TSV and other delimited text files."""
 
-from collections.abc import Iterator
+import codecs
+import io
+from collections.abc import Container, Iterator
+from csv import reader as csv_reader
 from pathlib import Path
 
 import numpy as np
@@ -12,6 +15,7 @@ from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError, reporting_limits
 from node.tables.formulas import unescape_formula, unescape_formulas
 from node.tables.layout import (
+    Layout,
     find_layout,
     find_separator,
     has_row_names,
@@ -65,7 +69,30 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
         unnamed=layout.unnamed,
         index_column=layout.index_column,
         gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
+        copy=lambda kept: _copy(source, encoding, separator, layout, kept),
     )
+
+
+def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, kept: Container[int]) -> Iterator[bytes]:
+    """Empty lines at the end take the place of the other rows."""
+    encode, record, blank = codecs.getincrementalencoder(encoding)().encode, list[str](), ""
+    number = size_bytes = 0
+
+    def lines(text: io.TextIOWrapper) -> Iterator[str]:
+        for line in text:
+            record.append(line)
+            yield line
+
+    with io.TextIOWrapper(source.open(), encoding, newline="") as text:
+        for index, cells in enumerate(csv_reader(lines(text), delimiter=separator)):
+            is_row = index >= layout.first_row_index and (bool(cells) or len(layout.names) == 1)
+            number += is_row
+            if not is_row or number in kept:
+                blank = blank or record[-1][-1]
+                size_bytes += len(content := encode("".join(record)))
+                yield content
+            record.clear()
+    yield encode(blank) * ((source.size_bytes - size_bytes) // len(encode(blank)))
 
 
 def _format_notes(name: str, separator: str, encoding: str) -> list[str]:

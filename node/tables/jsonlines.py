@@ -1,7 +1,7 @@
 """Reads JSON Lines files, in which each line is an object holding one row."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any, BinaryIO
 
 from node.base.config_files import require_shallow
@@ -55,7 +55,17 @@ def read_json_lines(source: TableSource) -> RawTable:
                     rows, columns, line_bytes = [], [[] for _ in names], 0
             yield text_batch(names, rows, columns, broken, source.size_bytes)
 
-    return RawTable(names, batches)
+    return RawTable(names, batches, copy=lambda kept: _copy(source, kept))
+
+
+def _copy(source: TableSource, kept: Container[int]) -> Iterator[bytes]:
+    """Spaces at the ends of the lines take the place of the other rows. Not every reader skips empty lines."""
+    with source.open() as file:
+        sizes = [len(line.rstrip()) + 1 for number, line in _lines(file) if number in kept]
+        spaces, longer = divmod(max(0, source.size_bytes - sum(sizes)), len(sizes))
+        file.seek(0)
+        for index, line in enumerate(line for number, line in _lines(file) if number in kept):
+            yield line.rstrip() + b" " * (spaces + (index < longer)) + b"\n"
 
 
 def _require_dense(file: BinaryIO, file_bytes: int, columns: int) -> None:

@@ -159,6 +159,30 @@ def cell_texts(cells: Any, legacy: Legacy = None) -> list[str | None]:
     return texts
 
 
+def match_ids(ids: Sequence[str], texts: Sequence[str]) -> tuple[list[tuple[str, str]], list[str]]:
+    """Match each id on its own, as if it were the only category, with a column's distinct `cell_texts`.
+
+    Returns each (id, text) that matches, and the texts that don't only because the column spells an id in two ways.
+    """
+
+    def key(text: str) -> Decimal | str:
+        number = _number(without_point_zero(folded := fold(text)))
+        return folded if number is None else number
+
+    candidates: dict[Decimal | str, list[str]] = {key(id_): [] for id_ in ids}
+    for text in texts:
+        candidates.get(key(text), []).append(text)
+    pairs = [
+        (id_, text)
+        for id_ in ids
+        if (similar := candidates[key(id_)])
+        for text, spelling in zip(similar, Matcher([id_]).spellings(similar), strict=True)
+        if spelling == id_
+    ]
+    matched = {text for _, text in pairs}
+    return pairs, [text for similar in candidates.values() for text in similar if text not in matched]
+
+
 def find_codes(
     cells: Any, numbers: NDArray[np.float64], codes: Sequence[float | str], stored: Any, legacy: Legacy = None
 ) -> NDArray[np.int32]:

@@ -39,7 +39,7 @@ def read_parquet(source: TableSource) -> RawTable:
     """Open a Parquet file. Raises `TableError`."""
     with _opened(source) as table:
         require_shape(columns=table.metadata.num_columns)
-        names = tuple(table.schema_arrow.names)
+        names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
     index = _INDEX if _INDEX in names else None
     notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
     read_rows = cache(lambda part: _rows_per_read(source, part))
@@ -50,7 +50,7 @@ def read_parquet(source: TableSource) -> RawTable:
     def select(part: tuple[str, ...]) -> RawTable:
         return RawTable(part, lambda: batches(part))
 
-    return RawTable(names, lambda: batches(None), notes, index_column=index, select=select)
+    return RawTable(names, lambda: batches(None), notes, index_column=index, select=select, metadata=metadata)
 
 
 @contextmanager

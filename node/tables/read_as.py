@@ -73,6 +73,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, codes=True)
             case _ if option == LEGACY_MATCHING:
                 read_as = replace(read_as, is_legacy=True)
+            case "zeroed", _ if re.fullmatch("[0-9]{1,9},[0-9]{1,9}", value):
+                pass  # see `zeroed_counts`
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
             case "excel-date", _ if value:

@@ -31,6 +31,7 @@ from node.tables.raw import Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.readstat.answers import require_answers_kept
 from node.tables.readstat.column_count import columns_min
+from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
@@ -163,8 +164,13 @@ def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[st
     """Return the column names without scanning the rows. Raises `TableError`."""
     if source.kind in STATISTICAL_KINDS:
         return variable_names(source, read_as)
-    table = _read(source, read_as, {}, ())
+    table = open_raw(source, read_as)
     return tuple(name for name in table.names if name != table.index_column)
+
+
+def open_raw(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> RawTable:
+    """Open a table without converting its cells to standard form. Raises `TableError`."""
+    return _read(source, read_as, {}, ())
 
 
 def _read(
@@ -184,6 +190,9 @@ def _read(
             table = read_statistical_file(source, read_as, texts, numbers)
         case _:
             table = read_parquet(source)
+            if METADATA_KEY in table.metadata:
+                labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
+                table = replace(labelled, metadata=table.metadata)
     if not read_as.units:
         return table
     return replace(

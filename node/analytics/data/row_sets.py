@@ -93,6 +93,13 @@ def decode_record(stored: bytes) -> Record:
         raise AnalyticsError("the record of earlier cohorts is damaged: restore the folder from a backup") from error
 
 
+def without_rows(stored: bytes, is_removed: NDArray[np.bool_]) -> bytes:
+    """A stored record, for its table without some rows. It then matches no cohort, so each is checked against it."""
+    record = decode_record(stored)
+    rows = from_mask(to_mask(record.rows, len(is_removed))[~is_removed])
+    return encode_record(Record(bytes(_DIGEST_BYTES), record.k, rows))
+
+
 def _to_bytes(rows: RowSet) -> bytes:
     # numpy doesn't pad an empty array with zeros when it unpacks it.
     return rows.to_bytes(rows.bit_length() // 8 + 1, "little")

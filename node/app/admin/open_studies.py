@@ -36,6 +36,7 @@ async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[Stud
     limited = [study for study in own if not set(get_args(Kind)) <= set(study["kinds"])]
     active = [await client.query(topics.STUDY, study=study["id"]) for study in limited if study["state"] == "active"]
     return (
-        [study for study in latest_versions(listed, org) if org in study["awaited"]],
+        [study for study in latest_versions(listed, org) if org in study["awaited"]]
+        + [study for study in own if study.get("paused")],
         [query for study in active for query in study["queries"] if query["decision"]],
     )

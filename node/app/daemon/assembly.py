@@ -25,6 +25,7 @@ from node.app.daemon.studies.agent import QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.proxy import read_proxy
@@ -181,6 +182,7 @@ class MemberNode(LedgerNode):
             state,
             self._clock,
             StudyApprovals(org, folder, state, chooser=chooser, rows=rows, records=records, data=data, entropy=entropy),
+            Resumptions(org, folder, state, rows, records, data, self._vault),
             data,
             QueryAgent(
                 org,

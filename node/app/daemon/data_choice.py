@@ -78,7 +78,12 @@ class DataChooser:
             raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
         if not (stored := [version for version in stored if number in (None, version.number)]):
             raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
-        return max(stored, key=lambda version: registered.get(version.root, version.number))
+        version = max(stored, key=lambda version: registered.get(version.root, version.number))
+        try:
+            self._vault().require_usable(version)
+        except VaultError as error:
+            raise OperatorRefusal(str(error)) from error
+        return version
 
     def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
         """Find the grant that lets this member train on another member's data set for this purpose."""

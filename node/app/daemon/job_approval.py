@@ -12,6 +12,7 @@ from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, changes_rows, commit_data, keep
+from node.app.folder.exclusions import zeroed_hints
 from node.app.folder.formats import raise_folder_format
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
@@ -70,6 +71,7 @@ class Approvals:
         self._state = state
         self._learner = learner
         self._rows = rows
+        self._vault = vault
         self._chooser = DataChooser(org, folder, state, vault)
         self._entropy = entropy
         self._egress = egress
@@ -139,6 +141,10 @@ class Approvals:
             try:
                 path = await self._rows.choose(job.id, selection)
                 await self._require_no_bypass(path, (data,))
+                if job.privacy_cost is not None:
+                    zeroed = await asyncio.to_thread(zeroed_hints, self._vault(), data, path, job.privacy_unit)
+                    hints = replace(hints, read_as=(*hints.read_as, *zeroed))
+                    selection = replace(selection, read_as=hints.read_as)
                 statistics = await self._statistics(job, path, data, accept_range, hints, deleted)
                 await self._mark_folder(hints)
                 await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
@@ -264,7 +270,7 @@ class Approvals:
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
             algorithm = algorithm_of(job, self._learner)
-            if JobSpec.lenient(job.terms.recipe).has_columns:
+            if JobSpec.lenient(job.terms.recipe).has_columns or hints.read_as:
                 statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
             else:
                 statistics = await algorithm.statistics(path)

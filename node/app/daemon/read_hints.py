@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
 from node.base.ports import StateReader
-from node.base.read_hints import LEGACY_MATCHING, as_options, describe_inapplicable
+from node.base.read_hints import LEGACY_MATCHING, ZEROED, as_options, describe_inapplicable
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
@@ -53,7 +53,7 @@ async def _earlier_hints(
             if (selection := await rows.selection(id_)) is not None:
                 data = selection.path if isinstance(selection, FileCommitment) else selection.data
                 # A new approval has a new row count, so it needn't keep the earlier rule.
-                return data, tuple(hint for hint in selection.read_as if hint != LEGACY_MATCHING)
+                return data, tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
     return "", ()
 
 

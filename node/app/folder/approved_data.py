@@ -15,22 +15,23 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.app.folder.commitments import (
-    WITH_HINTS,
     FileCommitment,
     commit_data,
     encode_record,
     parse_commitment,
     parse_lists,
+    read_record,
 )
+from node.app.folder.exclusions import require_no_retired_copy
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
-from node.base.documents import read_object
 from node.base.machine import memory_file, seal_memory_file
 from node.base.ports import Clock, Entropy, StateReader
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.exclusions import has_exclusions, retired_by
 from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
@@ -68,6 +69,7 @@ class _DecryptedFile:
     link: Path
     record: Path
     """The vault's record of its version."""
+    root: Digest
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -108,7 +110,9 @@ class ApprovedRows:
         return why_inconsistent(job) if refusal is None else refusal.reason
 
     def is_stored(self, data: str, root: Digest) -> bool:
-        """Whether the vault still has this version of `owner/name`."""
+        """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
+        if retired_by(self._folder.vault, root) is not None:
+            return False
         if (record := self._records.get((data, root))) is not None and record.exists():
             return True
         records, name = self._vault().records_of(data)
@@ -118,6 +122,18 @@ class ApprovedRows:
 
     def is_deleted(self, id_: Digest) -> bool:
         """Whether this member approved a job or study with a version of a data set that is no longer in the vault."""
+        match self._approved(id_):
+            case SelectedDataSet(data, _, root) if root is not None:
+                return not self.is_stored(data, root)
+        return False
+
+    def retired_by(self, id_: Digest) -> str | None:
+        """The data set from which persons were excluded that the data approved for a job or study still has, if any."""
+        selection = self._approved(id_) if has_exclusions(self._folder.vault) else None
+        fingerprint = None if selection is None else fingerprint_of(selection)
+        return None if fingerprint is None else retired_by(self._folder.vault, fingerprint)
+
+    def _approved(self, id_: Digest) -> SelectedDataSet | FileCommitment | None:
         if id_ not in self._selected:
             study = studies.study(view(self._state, studies.CONTRACT), id_)
             own = self._own_approval(id_) if study is None else study.approval_of(self._org)
@@ -125,14 +141,11 @@ class ApprovedRows:
             with suppress(LearnerError, OSError):
                 if own is not None and (selection := read_selection(self._folder.approvals, id_, own.data)):
                     self._selected[id_] = selection
-        match self._selected.get(id_):
-            case SelectedDataSet(data, _, root) if root is not None:
-                return not self.is_stored(data, root)
-        return False
+        return self._selected.get(id_)
 
     def deleted(self) -> list[Digest]:
-        """The jobs, studies and task items whose decrypted data is still open, although its version was deleted."""
-        return [id_ for id_, opened in tuple(self._open.items()) if not opened.record.exists()]
+        """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
+        return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened)]
 
     async def path(self, job: Digest) -> Path:
         own = self._own_approval(job)
@@ -163,8 +176,11 @@ class ApprovedRows:
     async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
         """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
 
-        `declared` are the data sets that the approval names. Raises `OSError`.
+        The same goes for a copy of a table from which persons were excluded. `declared` are the data sets that the
+        approval names. Raises `OSError`.
         """
+        if has_exclusions(self._folder.vault):
+            await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
         budgeted = set(privacy.budgeted(self._state, self._org))
         if charged := budgeted.intersection(declared):
             # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
@@ -186,8 +202,8 @@ class ApprovedRows:
         await self.release(job)
         return await asyncio.to_thread(self._decrypted_path, job, chosen)
 
-    async def keep(self, job: Digest, chosen: SelectedDataSet) -> None:
-        """Persist the selection across daemon restarts. Raises `OSError`."""
+    async def keep(self, job: Digest, chosen: SelectedDataSet, approved: Digest | None = None) -> None:
+        """Persist the selection, in place of that with the fingerprint `approved` if given. Raises `OSError`."""
         root = None if chosen.root is None else chosen.root.hex()
         content = encode_record(
             {
@@ -202,7 +218,14 @@ class ApprovedRows:
         directory = self._folder.approvals
         await asyncio.to_thread(make_private_folder, directory)
         await asyncio.to_thread(archive_selection, directory, job)
+        if approved is not None:
+            path = directory / f"{_selection_name(job, approved)}.json"
+            await asyncio.to_thread(write_atomically, path, content, mode=PRIVATE_MODE)
         await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
+        self._selected.pop(job, None)
+
+    def _is_gone(self, opened: _DecryptedFile) -> bool:
+        return not opened.record.exists() or retired_by(self._folder.vault, opened.root) is not None
 
     def _own_approval(self, job: Digest) -> Approval | None:
         job_view = training.job(view(self._state, training.CONTRACT), job)
@@ -243,8 +266,9 @@ class ApprovedRows:
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
         with self._lock:
             opened = self._open.get(job)
-            if opened is not None and not opened.record.exists():
-                raise LearnerError(f"the version of {chosen.data} that was approved has been deleted from the vault")
+            if opened is not None and self._is_gone(opened):
+                fate = "has persons who were excluded" if opened.record.exists() else "has been deleted from the vault"
+                raise LearnerError(f"the version of {chosen.data} that was approved {fate}")
             if opened is None:
                 opened = self._open[job] = _decrypt(self._vault, chosen)
             return opened.link
@@ -304,7 +328,7 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
             raise
     except VaultError as error:
         raise LearnerError(str(error)) from error
-    return _DecryptedFile(descriptor, link, records.record_path(version))
+    return _DecryptedFile(descriptor, link, records.record_path(version), version.root)
 
 
 def split_key(path: Path, entropy: Entropy) -> bytes:
@@ -329,7 +353,7 @@ def read_selection(
         return _read_selection(approvals, job.hex())
     # The same data may have been approved again, with other hints.
     with suppress(LearnerError):
-        if (latest := _read_selection(approvals, job.hex())) is not None and _fingerprint(latest) == approved:
+        if (latest := _read_selection(approvals, job.hex())) is not None and fingerprint_of(latest) == approved:
             return latest
     return earlier
 
@@ -342,11 +366,12 @@ def archive_selection(approvals: Path, job: Digest) -> None:
     Raises `OSError`, `LearnerError`.
     """
     selection = _read_selection(approvals, job.hex())
-    if selection is not None and (data := _fingerprint(selection)) is not None:
+    if selection is not None and (data := fingerprint_of(selection)) is not None:
         (approvals / f"{job.hex()}.json").replace(approvals / f"{_selection_name(job, data)}.json")
 
 
-def _fingerprint(selection: FileCommitment | SelectedDataSet) -> Digest | None:
+def fingerprint_of(selection: FileCommitment | SelectedDataSet) -> Digest | None:
+    """What identifies the data in an approval; None in the oldest records."""
     return selection.commitment if isinstance(selection, FileCommitment) else selection.root
 
 
@@ -358,8 +383,7 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
     """Read a selection file; None if there is no such file. Raises `LearnerError` if it is damaged."""
     path = approvals / f"{name}.json"
     try:
-        content = read_object(path.read_bytes())
-        content = dict(content.get(WITH_HINTS, content))
+        content = read_record(path)
         if "number" not in content:
             return parse_commitment(content)
         root = content.get("root")

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.crypto import digest
+from node.base.documents import read_object
 from node.base.read_hints import LEGACY_MATCHING
 from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
@@ -48,7 +49,12 @@ class FileCommitment:
 
 def commit_file(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
     """The commitment over the salt and the file's SHA-256. Streams the file. Raises `OSError`."""
-    return FileCommitment(shown_as, salt, Digest(digest("lepton/data", salt, bytes.fromhex(digest_of(path)))))
+    return FileCommitment(shown_as, salt, file_commitment(salt, bytes.fromhex(digest_of(path))))
+
+
+def file_commitment(salt: bytes, sha256: bytes) -> Digest:
+    """The commitment to the file with this SHA-256."""
+    return Digest(digest("lepton/data", salt, sha256))
 
 
 def commit_data(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
@@ -101,6 +107,12 @@ def encode_record(content: Mapping[str, Any]) -> bytes:
     """The file that records an approval's data."""
     content = {**content, MATCHING: MATCHING_VERSION}
     return json.dumps({WITH_HINTS: content} if changes_rows(content["read_as"]) else content).encode()
+
+
+def read_record(path: Path) -> dict[str, Any]:
+    """Read what `encode_record` made. Raises `OSError`, `TypeError`, `ValueError`."""
+    content = read_object(path.read_bytes())
+    return dict(content.get(WITH_HINTS, content))
 
 
 def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:

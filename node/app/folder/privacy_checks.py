@@ -75,7 +75,7 @@ def _contains(files: Mapping[str, str], sizes: Mapping[str, int], version: Versi
         )
     for name, path in files.items():
         if sizes[name] == version.plain_bytes:
-            with open(path, "rb") as file, vault.open(version) as stored:
+            with open(path, "rb") as file, vault.inspect(version) as stored:
                 if _are_equal(file, stored):
                     return True
     return False

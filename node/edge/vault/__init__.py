@@ -3,7 +3,15 @@
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import chunk_digest, chunks_root, sealed_bytes_max
 from node.edge.vault.downloads import Copies, Copy, Download, Downloads, Envelopes
-from node.edge.vault.errors import Busy, DuplicateVersion, SourceRefused, VaultError, VersionDamaged, VersionNotFound
+from node.edge.vault.errors import (
+    Busy,
+    DuplicateVersion,
+    SourceRefused,
+    VaultError,
+    VersionDamaged,
+    VersionNotFound,
+    VersionRetired,
+)
 from node.edge.vault.journal import OrphanCleanup
 from node.edge.vault.locations import redact, s3_endpoint
 from node.edge.vault.records import Damage, Received, Version
@@ -34,6 +42,7 @@ __all__ = [
     "Version",
     "VersionDamaged",
     "VersionNotFound",
+    "VersionRetired",
     "chunk_digest",
     "chunks_root",
     "open_source",

@@ -3,6 +3,7 @@
 VaultError
 ├── SourceRefused    the file or folder cannot be added
 ├── NotKept          the vault has no such data set or version
+├── VersionRetired   the version has persons who were excluded
 ├── Busy             another command is writing to the vault
 ├── AlreadyKept      the vault has the same data already
 └── VersionDamaged   a part of a version is missing or changed, or cannot be decrypted
@@ -21,6 +22,16 @@ class SourceRefused(VaultError):
 
 class VersionNotFound(VaultError):
     """The vault has no such data set or version."""
+
+
+class VersionRetired(VaultError):
+    """The version may no longer be used, because it has persons who were excluded."""
+
+    def __init__(self, name: str, version: int, successor: str) -> None:
+        super().__init__(
+            f"version {version} of {name} is no longer used, because persons were excluded from it: use the latest "
+            f"version of {successor}. If that has not been registered yet, repeat: lepton data exclude {successor}"
+        )
 
 
 class Busy(VaultError):

@@ -23,7 +23,8 @@ from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
-from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound
+from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound, VersionRetired
+from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
@@ -69,10 +70,11 @@ class Vault:
         self._org = org
         self._data_keys = data_keys
         self._data_public = data_public
-        self._sealer = sealer
+        self.sealer = sealer
         self._write = write
         self._credentials = Credentials(folder, sealer, write)
         self.records = Records(folder / "sets", org, write, self.default_place)
+        self.exclusions = ExclusionStore(folder, sealer, write)
 
     @property
     def default_place(self) -> str:
@@ -258,7 +260,7 @@ class Vault:
     def _reject_duplicate(self, name: str, fingerprint: bytes, origin: bytes | None) -> None:
         versions = self.records.look(name)[0]
         for existing in versions if origin is None else versions[-1:]:
-            if existing.fingerprint == fingerprint:
+            if existing.fingerprint == fingerprint and self.exclusions.retired_by(existing.root) is None:
                 self._keep_origin(existing, origin)
                 raise DuplicateVersion(name, existing.number)
 
@@ -266,13 +268,13 @@ class Vault:
         if origin is not None:
             path = self.records.origin_path(version)
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._write(path, self._sealer.seal(path.name, origin))
+            self._write(path, self.sealer.seal(path.name, origin))
 
     def origin(self, version: Version) -> bytes | None:
         """The `origin` that an own version was added with, if any. Raises `VersionDamaged`, `OSError`."""
         path = self.records.origin_path(version)
         try:
-            return self._sealer.open(path.name, path.read_bytes())
+            return self.sealer.open(path.name, path.read_bytes())
         except FileNotFoundError:
             return None
         except ExplainedError as error:
@@ -312,7 +314,17 @@ class Vault:
         """The files of a version. Raises `VersionDamaged`."""
         return self._reader(version).files()
 
+    def require_usable(self, version: Version) -> None:
+        """Raise `VersionRetired` if persons were excluded from the version."""
+        if (successor := self.exclusions.retired_by(version.root)) is not None:
+            raise VersionRetired(version.name, version.number, successor)
+
     def open(self, version: Version) -> BinaryIO:
+        """Like `inspect`, for using the data. Raises `VersionRetired` too."""
+        self.require_usable(version)
+        return self.inspect(version)
+
+    def inspect(self, version: Version) -> BinaryIO:
         """Open a version that has a single file, for reading and seeking. Reading may also raise `VersionDamaged`.
 
         Raises `VersionDamaged`, and `VaultError` if the version has several files.
@@ -337,6 +349,7 @@ class Vault:
                 f"Run lepton data request with --operation {DOWNLOAD}; once that request is granted, "
                 "use lepton data fetch to fetch it with --basis REQUEST_ID"
             )
+        self.require_usable(version)
         return self._reader(version).extract(folder, progress)
 
     def remove(self, version: Version) -> OrphanCleanup:
@@ -373,8 +386,8 @@ class Vault:
         """The key for fingerprints of data. It is random, and stored encrypted."""
         path = self._folder / SECRET
         if not path.exists():
-            self._write(path, self._sealer.seal(SECRET, secrets.token_bytes(KEY_BYTES)))
-        return self._sealer.open(SECRET, path.read_bytes())
+            self._write(path, self.sealer.seal(SECRET, secrets.token_bytes(KEY_BYTES)))
+        return self.sealer.open(SECRET, path.read_bytes())
 
     def _sweep(self, chunks: ChunkStorage) -> None:
         """Delete the chunks that interrupted commands left."""

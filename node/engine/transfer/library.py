@@ -49,6 +49,10 @@ class Library:
                     self._open.popitem(last=False)
         return stored
 
+    def is_retired(self, registered: DataSet) -> bool:
+        """Whether this is one of this member's versions from which it has excluded persons."""
+        return registered.owner == self._org and self._vault().exclusions.retired_by(registered.commitment) is not None
+
     def forget(self, data: str, number: int) -> None:
         """Evict a version from the cache."""
         with self._lock:

@@ -97,9 +97,9 @@ class Server:
                 if owner is None or not self._is_member(owner):
                     # The owner can no longer revoke anything, so its data is not served.
                     return f"the data's owner {owner} is no longer a member of this network"
-                return None
+                return self._why_retired(fetched.data, fetched.version)
             case Keeping(data, version):
-                return replicas.why_not_copied(self._state, data, version, asker)
+                return replicas.why_not_copied(self._state, data, version, asker) or self._why_retired(data, version)
             case _:
                 assert_never(claim)
 
@@ -114,7 +114,12 @@ class Server:
         if replicas.may_have_chunks(self._state, basis.data, request.version, asker):
             # With the key, that member could read its copy without recording a fetch on the ledger.
             return "a member that stores or has stored a copy gets the key only when it fetches the data"
-        return None
+        return self._why_retired(basis.data, request.version)
+
+    def _why_retired(self, data: str, number: int) -> str | None:
+        registered = sharing.version(view(self._state, sharing.NAME), data, number)
+        is_retired = registered is not None and self._library.is_retired(registered)
+        return f"the owner no longer serves version {number} of {data}: fetch the latest one" if is_retired else None
 
     def _why_no_member(self, asker: OrgId) -> str | None:
         """Refuse non-members, and everyone while this member is catching up after downtime.

@@ -1,6 +1,7 @@
 """Loads a job's rows, from the columns that its recipe (training config) declares or with a program's `load_data`."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -30,7 +31,7 @@ def read_rows(
     # Imported here, because only programs need torch.
     from node.learning.data.program_rows import read_program_rows
 
-    return read_program_rows(recipe, path, labelled=labelled)
+    return replace(read_program_rows(recipe, path, labelled=labelled), read_as=tuple(read_as))
 
 
 def check_classes(rows: Rows, *, is_strict: bool) -> list[str]:

@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.limits import GROUP_IDS
+from node.base.read_hints import zeroed_counts
 from node.learning.data.rows import Indices, Mask, Rows
 from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
@@ -57,6 +58,8 @@ def with_persons(recipe: Recipe, rows: Rows, path: Path) -> Rows:
         for first, second in _similar_rows(persons)
     ]
     persons = persons if rows.kept is None else persons.filter(pa.array(rows.kept))
+    if excluded := [f"\0{number}" for number in range(zeroed_counts(rows.read_as)[1])]:
+        persons = pa.DictionaryArray.from_arrays(persons.indices, [*persons.dictionary.to_pylist(), *excluded])
     return replace(rows, persons=persons, notes=(*rows.notes, *notes))
 
 
@@ -68,9 +71,10 @@ def person_indices(rows: Rows) -> Indices | None:
 def published_count(rows: Rows) -> int:
     """What a private job's approval publishes: the number of the file's persons if they are set, or else of its rows.
 
-    It has no noise, so it includes the unlabelled ones: the proposer chooses which labels count as missing.
+    It has no noise, so it includes the unlabelled ones: the proposer chooses which labels count as missing. It also
+    includes the excluded ones, so that it doesn't show whether somebody who opted out was in the data.
     """
-    return rows.count + rows.unlabelled if rows.persons is None else len(rows.persons.dictionary)
+    return rows.count + _weightless(rows) if rows.persons is None else len(rows.persons.dictionary)
 
 
 def is_published_count(count: int, rows: Rows) -> bool:
@@ -80,14 +84,14 @@ def is_published_count(count: int, rows: Rows) -> bool:
 
 
 def with_unlabelled(recipe: Recipe, rows: Rows) -> Rows:
-    """In a private job, append a row of weight 0 for each unlabelled one.
+    """In a private job, append a row of weight 0 for each unlabelled or excluded one.
 
     Otherwise the scale of the noise and the duration of a round would reveal how many rows have a label. The new rows
     are copies of labelled ones, because the cells of unlabelled rows need not be valid.
     """
-    if recipe.privacy is None or not rows.unlabelled:
+    if recipe.privacy is None or not _weightless(rows):
         return rows
-    padded = rows.part(np.arange(rows.count + rows.unlabelled) % rows.count)
+    padded = rows.part(np.arange(rows.count + _weightless(rows)) % rows.count)
     weights = np.ones(padded.count) if padded.weights is None else padded.weights
     weights[rows.count :] = 0
     if rows.persons is None:
@@ -118,6 +122,10 @@ def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
         f"WARNING: this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} "
         f"rows; to protect persons, the job needs unit = {json.dumps(unit, ensure_ascii=False)} in [privacy]"
     ]
+
+
+def _weightless(rows: Rows) -> int:
+    return rows.unlabelled + zeroed_counts(rows.read_as)[0]
 
 
 def _group_ids(examples: "Examples") -> pa.Array:

@@ -69,6 +69,7 @@ class StatisticalFile:
                 "Install the extra: pip install '.[readstat]'"
             ) from error
         self._source = source
+        self.kind = source.kind
         self._function = getattr(pyreadstat, _FUNCTIONS[source.kind])
         self._errors = (pyreadstat.ReadstatError, pyreadstat.PyreadstatError)
         with source.open() as file, self._reporting_damage():

@@ -15,6 +15,7 @@ from node.tables.read_as import ReadAs
 from node.tables.readstat.columns import Column
 from node.tables.readstat.dates import date_format, is_ignored
 from node.tables.readstat.parser import StatisticalFile
+from node.tables.readstat.stored import StoredVariables
 from node.tables.sources import TableSource
 
 CACHE_BYTES_MAX = 32 << 20
@@ -27,16 +28,20 @@ def variable_names(source: TableSource, read_as: ReadAs) -> tuple[str, ...]:
 
 
 def read_statistical_file(
-    source: TableSource, read_as: ReadAs, texts: Mapping[str, Collection[str]], numbers: Collection[str]
+    source: TableSource,
+    read_as: ReadAs,
+    texts: Mapping[str, Collection[str]],
+    numbers: Collection[str],
+    stored: StoredVariables | None = None,
 ) -> RawTable:
     """Open a file and scan its values. See `open_rows` for `texts` and `numbers`. Raises `TableError`."""
-    file = StatisticalFile(source, read_as.encoding)
+    file = stored or StatisticalFile(source, read_as.encoding)
     names = tuple(variable.name for variable in file.variables)
     missing = resolve_hints(source.name, names, read_as).missing
     columns = [
         Column(
             variable,
-            None if variable.storage == "string" else date_format(source.kind, variable.format),
+            None if variable.storage == "string" else date_format(file.kind, variable.format),
             missing.get(variable.name, ()),
         )
         for variable in file.variables
@@ -67,7 +72,7 @@ def read_statistical_file(
     return RawTable(
         names,
         batches,
-        tuple(_notes(source.kind, columns, read_as)),
+        tuple(_notes(file.kind, columns, read_as)),
         meanings={variable.name: variable.label for variable in file.variables if variable.label},
         value_labels={column.variable.name: column.used_labels for column in columns if column.is_labelled},
         nonresponses={column.variable.name: labels for column in columns if (labels := column.nonresponses)},
@@ -78,7 +83,9 @@ def read_statistical_file(
     )
 
 
-def _scan(file: StatisticalFile, columns: Sequence[Column]) -> tuple[int, Callable[[], Iterator[list[Any]]]]:
+def _scan(
+    file: StatisticalFile | StoredVariables, columns: Sequence[Column]
+) -> tuple[int, Callable[[], Iterator[list[Any]]]]:
     """Show all values to the columns. Returns (the number of rows, a function that yields the values again)."""
 
     def parse() -> Iterator[list[Any]]:

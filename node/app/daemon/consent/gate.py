@@ -66,6 +66,8 @@ class ConsentGate:
             return Stop("this member has withdrawn its consent", is_reported=False)
         if not job.active or job.is_left_out(self.org):
             return None
+        if any(map(self.rows.retired_by, self._approvals_read_by(job))):
+            return Stop("this member no longer uses the data that it approved for it", is_reported=True)
         if any(map(self.rows.is_deleted, self._approvals_read_by(job))):
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
         program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
@@ -83,7 +85,7 @@ class ConsentGate:
             return PAUSED
         for data in (source.data for source in task.terms.sources if data_owner(source.data) == self.org):
             if not all(self.rows.is_stored(data, root) for root in versions_read(self.pending, task, data)):
-                return f"{data}: A version that the task may read is not in its owner's vault."
+                return f"{data}: A version that the task may read is not in its owner's vault, or no longer in use."
         return None
 
     def _is_leaving(self) -> bool:

@@ -29,7 +29,13 @@ from node.app.daemon.studies.amendments import (
     why_omissions_unclear,
 )
 from node.app.daemon.studies.data import StudyData
-from node.app.daemon.studies.versions import uncompared_warning, version_warning, versions_in_use, why_too_similar
+from node.app.daemon.studies.versions import (
+    EXPOSURE,
+    uncompared_warning,
+    version_warning,
+    versions_in_use,
+    why_too_similar,
+)
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.data_import import without_fingerprint
@@ -39,6 +45,7 @@ from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.errors import describe_errors
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
+from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
@@ -268,10 +275,11 @@ class StudyApprovals:
         """Select exactly the data of an earlier approval."""
         approval = earlier.approval_of(self._org)
         assert approval is not None
+        root = None
         match await asyncio.to_thread(read_selection, self._folder.approvals, earlier.id, approval.data):
             case FileCommitment(path=path):
                 options = replace(options, data=path)
-            case SelectedDataSet(data=data, number=number):
+            case SelectedDataSet(data=data, number=number, root=root):
                 basis = next((used.basis for used in approval.used if used.basis), b"")
                 options = replace(options, data_set=f"{data}@{number}", basis=basis)
             case _:
@@ -282,7 +290,7 @@ class StudyApprovals:
             raise OperatorRefusal(f"{error}\nThat is the data of your earlier approval; {_CHOOSE_AGAIN}") from error
         if isinstance(chosen.selection, FileCommitment):
             chosen = replace(chosen, expected=stored.sha256)
-        elif chosen.commitment != approval.data:
+        elif chosen.commitment != (root or approval.data):
             raise OperatorRefusal(f"{options.data_set} is not the version that you approved; {_CHOOSE_AGAIN}")
         return chosen
 
@@ -339,6 +347,9 @@ class StudyApprovals:
         for other in versions:
             if other.root is None or other.root == chosen.commitment:
                 continue
+            if retired_by(self._folder.vault, other.root):
+                warnings.append(EXPOSURE)
+                continue
             try:
                 # The study's own id is taken by the chosen version.
                 compared = await self._data.compare(study, path, stored, await self._rows.choose(other.root, other))
@@ -351,7 +362,7 @@ class StudyApprovals:
                 problems.append(why)
             else:
                 warnings.append(version_warning(other, compared, k))
-        return problems, warnings
+        return problems, list(dict.fromkeys(warnings))
 
     async def _path(self, study: StudyView, chosen: _Chosen) -> Path:
         if isinstance(chosen.selection, FileCommitment):

@@ -13,6 +13,7 @@ from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
+from node.app.daemon.studies.resuming import Resumptions
 from node.base.codec import encode
 from node.base.ports import Clock, StateReader
 from node.base.types import OrgId
@@ -22,7 +23,7 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import JobState, JobView
-from node.ledger.system import later_ms
+from node.ledger.system import head, later_ms
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, OperatorRefusal, Outcome, StudyOptions, topics
 from node.operator.study_shapes import QueryResult, QuerySummary, Study, StudyReview, StudySummary
@@ -36,6 +37,7 @@ class StudyCalls:
     state: StateReader
     clock: Clock
     approvals: StudyApprovals
+    resumptions: Resumptions
     data: StudyData
     agent: QueryAgent
     results: Results
@@ -52,13 +54,18 @@ class StudyCalls:
 
     async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
         try:
-            return await self.approvals.review(self._study(study.hex()), options)
+            if self.data.is_paused(found := self._study(study.hex())):
+                return await self.resumptions.run(found, options, is_final=False)
+            return await self.approvals.review(found, options)
         finally:
             self.agent.wake()
 
     async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
         try:
-            approve, notes = await self.approvals.prepare(self._study(study.hex()), options)
+            if self.data.is_paused(found := self._study(study.hex())):
+                review = await self.resumptions.run(found, options, is_final=True)
+                return Outcome(b"", True, head(self.state).height, True, "", "", tuple(review["notes"]))
+            approve, notes = await self.approvals.prepare(found, options)
         finally:
             self.agent.wake()
         return replace(await self.submit(studies.CONTRACT, "approve", encode(approve)), notes=notes)
@@ -99,7 +106,7 @@ class StudyCalls:
 
     def _read_studies(self, state: StateReader) -> list[StudySummary]:
         newest = studies.newest_studies(view(state, studies.CONTRACT), LISTED_MAX)
-        return [study_summary(study, self._now_ms()) for study in newest]
+        return [self._summary(study) for study in newest]
 
     def _read_study(self, state: StateReader, study: str, count: int = LISTED_MAX) -> Study:
         """A study with its `count` newest queries."""
@@ -107,7 +114,7 @@ class StudyCalls:
         queries = studies.queries(view(state, studies.CONTRACT), found.id, count)
         earlier = baseline(state, self.org, found)
         return {
-            **study_summary(found, self._now_ms()),
+            **self._summary(found),
             "plan": plan_fields(found),
             "queries": [query_summary(found, query, self.org) for query in queries],
             "notes": self._notes(found),
@@ -115,6 +122,9 @@ class StudyCalls:
             "compared_with": None if earlier is None else earlier.id.hex(),
             "changes": [] if earlier is None else [list(row) for row in study_changes(earlier, found)],
         }
+
+    def _summary(self, study: StudyView) -> StudySummary:
+        return {**study_summary(study, self._now_ms()), "paused": self.data.is_paused(study)}
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
         return query_summary(*self._query(query), self.org)
@@ -125,6 +135,8 @@ class StudyCalls:
         why = self.data.why_not(study) or self.data.errors.get(study.id)
         is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
         notes = [f"this member cannot answer queries: {why}"] if why and is_open else []
+        if self.data.is_paused(study):
+            return [f"paused, because persons were excluded; to resume: lepton study approve {study.id.hex()[:8]}"]
         if study.approval_of(self.org) is None:
             return notes
         try:

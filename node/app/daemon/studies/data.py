@@ -36,6 +36,8 @@ from node.ml.ports import LearnerError
 IDLE_MS: Final = 900_000
 """A worker is stopped after this long without a request."""
 IDLE_WORKERS_MAX: Final = 4
+PAUSED: Final = "It has paused the study to review a change of its data. Ask again once it has resumed the study."
+"""What the other members are told."""
 
 
 @dataclass(slots=True)
@@ -83,12 +85,20 @@ class StudyData:
             return str(error)
         if violations := self._egress.study_violations(k, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
+        if self.is_paused(study):
+            return PAUSED
         approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
         if approval is not None and (why := self.consent.why_not_queried(study)):
             return why
         used = () if approval is None else approval.used
         refusal = studies.why_not_used(self._state, used, self._org, study.terms.purpose, time_ms=now_ms)
         return None if refusal is None else refusal.reason
+
+    def is_paused(self, study: StudyView) -> bool:
+        """Whether an open study waits for this member to accept an exclusion of persons from its data."""
+        is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
+        now_ms = later_ms(self._state, self._clock.now().wall_ms)
+        return is_open and not study.is_expired(now_ms) and self._rows.retired_by(study.id) is not None
 
     def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
         """Like `why_not`, for one query. Raises `AnalyticsError` if the query is invalid."""

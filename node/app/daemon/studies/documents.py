@@ -52,6 +52,7 @@ def study_summary(study: StudyView, now_ms: int) -> StudySummary:
             for approval in study.approvals
         },
         "awaited": [] if is_expired else list(study.waiting_for),
+        "paused": False,
         "kinds": list(terms.kinds),
         "quota": terms.quota,
         "used": study.asked,

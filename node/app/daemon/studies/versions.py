@@ -11,6 +11,10 @@ from node.app.folder.approved_data import SelectedDataSet, read_selection
 from node.base.types import OrgId
 from node.ledger.contracts.studies import StudyState, StudyView
 
+EXPOSURE = (
+    "WARNING: comparing new results with earlier ones can expose the excluded persons: that they were in your data, "
+    "and their values. Dropping further rows doesn't prevent it. Approving accepts that"
+)
 _UNPROTECTED = "the cohort-difference rule does not apply across versions"
 
 

@@ -1,0 +1,220 @@
+"""Excludes persons from a data set, and stops the use of the versions that have them. See docs/opt-out.md."""
+
+import shlex
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from node.api.data import Excluded
+from node.api.data_filtering import Table, find_excluded, retire, without_excluded
+from node.api.data_registration import NewVersion, add_version, publish_version
+from node.api.data_uses import Use, uses_of
+from node.api.data_versions import read_replicas
+from node.api.errors import InvalidArgument
+from node.api.session import Question, Session, run_in_thread
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.exclusions import copies_of
+from node.app.folder.formats import raise_folder_format
+from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import WithdrawalFiles
+from node.base.errors import ExplainedError
+from node.base.types import Digest, OrgId
+from node.common.units import counted
+from node.edge.storage import SqliteReader
+from node.edge.vault import Vault, Version
+from node.edge.vault.exclusions import Exclusions, IdList
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
+from node.operator import OperatorError, Outcome
+from node.operator.actor import caller
+from node.tables import TableSource
+from node.tables.ids import Matches, clean_ids, read_ids
+
+
+@dataclass(slots=True)
+class _Survey:
+    """Where the persons are."""
+
+    matches: Matches | None = None
+    """In the latest version; None if all lists were applied to it already."""
+    found: set[str] = field(default_factory=set)
+    tables: set[tuple[int, Digest]] = field(default_factory=set)
+    """The size and SHA-256 of each version that has one of them."""
+    retired: set[Digest] = field(default_factory=set)
+
+
+async def exclude(
+    session: Session, name: str, column: str, ids: Path | str | Iterable[str | int], read_as: Sequence[str]
+) -> Excluded:
+    """See `Data.exclude`."""
+    vault, folder = await session.vault(), Folder(session.folder)
+    if not isinstance(ids, Path | str):
+        listed = clean_ids(map(_id_text, ids), "the list")
+    else:
+        listed = await run_in_thread(lambda: read_ids(Path(ids), column))
+    latest = _latest(vault, name)
+    with vault.exclusions.locked(name := latest.name):
+        latest, before = _latest(vault, name), vault.exclusions.read(name)
+        known = {id_ for entry in before.lists if entry.column == column for id_ in entry.ids}
+        new = tuple(id_ for id_ in listed if id_ not in known)
+        lists = (*before.lists, IdList(column, new)) if new else before.lists
+        after = replace(before, lists=lists, read_as=tuple(read_as) or before.read_as)
+        registered = _registered(folder, latest.data)
+        survey = await run_in_thread(lambda: _survey(vault, folder, latest, after, registered))
+        matches, unmatched = survey.matches, tuple(id_ for id_ in new if id_ not in survey.found)
+        rows, uses = 0 if matches is None else int(matches.is_listed.sum()), _uses(session, latest, survey.retired)
+        if matches is not None and matches.is_listed.all():
+            raise InvalidArgument(f"all rows of {name} match: check --column, or run lepton data remove {name}")
+        for note in (*(matches.notes if matches else ()), *_unmatched_notes(unmatched, len(listed) - len(new))):
+            session.say(note)
+        words = f"Exclude {counted(len(new), 'id')} from {name}, which removes {counted(rows, 'row')}?"
+        session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(use.effect for use in uses)))
+        await run_in_thread(lambda: _stop_uses(vault, folder, name, after, survey, uses))
+        fields = {"data": latest.data, "column": column, "ids": len(new), "rows": rows}
+        AuditTrail(folder).record("persons-excluded", actor=caller(), **fields, stopped=[use.name for use in uses])
+        version = await run_in_thread(lambda: _add(vault, folder, latest, matches)) if matches and rows else latest
+    if version.kind != latest.kind:
+        session.say(f"version {version.number} is a Parquet file, with the same values")
+    outcome = await _publish(session, vault, version, registered) if registered else None
+    _say_what_remains(session, vault, name, survey.retired)
+    is_pending = bool(registered) and outcome is None and all(entry.commitment != version.root for entry in registered)
+    return Excluded(version.number, rows, unmatched, tuple(use.name for use in uses), outcome, is_pending)
+
+
+def _id_text(id_: object) -> str:
+    if not isinstance(id_, str) and (isinstance(id_, bool) or not hasattr(id_, "__index__")):
+        raise InvalidArgument(f"ids must be text or integers, but one has the type {type(id_).__name__}")
+    return str(id_)
+
+
+def _latest(vault: Vault, name: str) -> Version:
+    records, short_name = vault.records_of(name)
+    if records is not vault.records:
+        raise InvalidArgument(f"only its owner can exclude persons from {name}; delete your copy: lepton data remove")
+    return records.version(short_name)
+
+
+def _table(vault: Vault, version: Version) -> Table:
+    title = f"version {version.number} of {version.name}"
+    source = TableSource(title, version.kind, version.plain_bytes, lambda: vault.inspect(version))
+    return Table(source, vault.files(version)[0].path, version.columns)
+
+
+def _registered(folder: Folder, data: str) -> list[sharing.DataSet]:
+    if not folder.ledger.exists():
+        return []
+    with closing(SqliteReader(folder.ledger, frozen=True)) as state:
+        return list(sharing.versions(view(state, sharing.NAME), data))
+
+
+def _survey(
+    vault: Vault, folder: Folder, latest: Version, exclusions: Exclusions, registered: Sequence[sharing.DataSet]
+) -> _Survey:
+    survey, stored = _Survey(), vault.records.look(latest.name)[0]
+    # A replica or a backup could bring these back.
+    survey.retired = {entry.commitment for entry in registered} - {version.root for version in stored}
+    for version in reversed(stored):
+        if version != latest and vault.exclusions.retired_by(version.root):
+            survey.retired.add(version.root)
+            continue
+        try:
+            table = _table(vault, version)
+            made = next((entry for entry in exclusions.filtered if entry.root == version.root), None)
+            if not (lists := exclusions.lists[made.lists if made else 0 :]):
+                continue
+            matches = find_excluded(table, lists, exclusions.read_as)
+        except ExplainedError:
+            if version == latest:
+                raise
+            survey.retired.add(version.root)
+            continue
+        survey.found |= matches.found
+        survey.matches = matches if version == latest else survey.matches
+        if matches.found:
+            survey.tables.add((version.plain_bytes, table.sha256()))
+    if survey.matches is not None and survey.matches.found:
+        survey.retired |= {version.root for version in stored}
+    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder.approvals))
+    return survey
+
+
+def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) -> list[Use]:
+    if not (folder := Folder(session.folder)).ledger.exists():
+        return []
+    org = session.settings.org_id
+    with closing(SqliteReader(folder.ledger, frozen=True)) as state:
+        uses = (
+            use for each in sorted(fingerprints) for use in uses_of(state, org, folder.approvals, version.data, each)
+        )
+        return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
+
+
+def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
+    if unmatched:
+        yield (
+            f"WARNING: no row has these ids, so check them: {', '.join(map(repr, unmatched))}. They are stored anyway, "
+            "and kept out of later versions"
+        )
+    if repeated:
+        yield f"already excluded: {counted(repeated, 'id')}"
+
+
+def _stop_uses(
+    vault: Vault, folder: Folder, name: str, exclusions: Exclusions, survey: _Survey, uses: Iterable[Use]
+) -> None:
+    # An earlier release would ignore the exclusion.
+    raise_folder_format(folder)
+    for fingerprint in survey.retired - retire(vault, folder, name, exclusions, survey.tables):
+        vault.exclusions.retire(fingerprint, name)
+    for withdrawal in filter(None, (use.withdrawal for use in uses)):
+        WithdrawalFiles(folder).add(withdrawal)
+
+
+def _add(vault: Vault, folder: Folder, latest: Version, matches: Matches) -> Version:
+    new = NewVersion(latest.name, latest.label, latest.purpose, latest.place, None, ())
+    try:
+        with without_excluded(vault, folder, new.name, _table(vault, latest), matches) as addition:
+            return addition.add(lambda rows: add_version(vault, rows, new, lambda count: None, vault.origin(latest)))
+    except (ExplainedError, OSError) as error:
+        raise InvalidArgument(
+            f"the earlier versions of {new.name} are no longer used, but no new one was added: {error}\nFix that "
+            "and repeat the command, or add a new version with: lepton data add"
+        ) from error
+
+
+async def _publish(
+    session: Session, vault: Vault, version: Version, registered: Sequence[sharing.DataSet]
+) -> Outcome | None:
+    """Register the version like its predecessor, unless that is done. The exclusion is in force even if this fails."""
+    if any(entry.commitment == version.root for entry in registered):
+        return None
+    last = max(registered, key=lambda entry: entry.number)
+    earlier = vault.records.find(version.name, last.commitment)
+    replicas = [] if earlier is None else read_replicas(session, earlier)
+    try:
+        members = await session.require_members(())
+        holders = {OrgId(one["holder"]) for one in replicas if one["state"] != "dropped" and one["holder"] in members}
+        new = NewVersion(version.name, version.label, version.purpose, None, last.description.schema, sorted(holders))
+        return await publish_version(session, vault, version, new)
+    except OperatorError as error:
+        session.say(
+            f"WARNING: the exclusion is in force, but version {version.number} is not on the ledger yet, so new jobs "
+            f"and fetches cannot use it. Repeat this command once the ledger is reachable. Cause: {error}"
+        )
+        return None
+
+
+def _say_what_remains(session: Session, vault: Vault, name: str, retired: set[Digest]) -> None:
+    for version in (version for version in vault.look()[0] if version.root in retired):
+        quoted, replicas = shlex.quote(version.name), read_replicas(session, version)
+        commands = [
+            f"lepton data release {quoted} --at {replica['holder']} --version {replica['version']}"
+            for replica in replicas
+            if replica["state"] != "dropped"
+        ]
+        if commands:
+            session.say(f"WARNING: replicas of version {version.number} are still served. Run: {'; '.join(commands)}")
+        if version.name != name:
+            session.say(f"{version.name} has a copy that is no longer used. Exclude the same persons from {quoted} too")
+        session.say(f"to delete the unused version, run: lepton data remove {quoted} --version {version.number}")

@@ -1,0 +1,176 @@
+"""Removes the excluded persons from a table before it becomes a version of a data set.
+
+The caller holds `vault.exclusions.locked`. Functions block, and raise `TableError`, `VaultError` and `OSError`.
+"""
+
+import hashlib
+import io
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import BinaryIO
+
+import numpy as np
+
+from node.analytics.data.row_sets import without_rows
+from node.app.folder.exclusions import copies_of
+from node.app.folder.settings import Folder
+from node.app.folder.study_records import History, StudyRecords
+from node.base.table_formats import TABLE_KINDS
+from node.base.types import Digest
+from node.common.units import counted
+from node.edge.databases.scratch import ScratchFile
+from node.edge.vault import Column, Content, Source, SourceRefused, Stream, Vault, Version
+from node.edge.vault.chunks import CHUNK_BYTES
+from node.edge.vault.exclusions import Exclusions, Filtered, IdList
+from node.edge.vault.reading import ChunkReader
+from node.edge.vault.sources import IMAGES
+from node.tables import TableError, TableSource, parse_read_as
+from node.tables.ids import Matches, find_persons
+from node.tables.removal import copy_rows, vanishing_values
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table that may have excluded persons."""
+
+    source: TableSource
+    file_name: str
+    columns: tuple[Column, ...]
+
+    def sha256(self) -> Digest:
+        return _sha256(self.source)
+
+
+@dataclass(frozen=True, slots=True)
+class Addition:
+    """What a new version is to hold."""
+
+    content: Content
+    notes: tuple[str, ...] = ()
+    recording: Callable[[Callable[[Content], Version]], Version] | None = None
+
+    def add(self, add_version: Callable[[Content], Version]) -> Version:
+        """Store the content with this function, and record which rows it lacks."""
+        return add_version(self.content) if self.recording is None else self.recording(add_version)
+
+
+def find_excluded(table: Table, lists: Sequence[IdList], read_as: Sequence[str]) -> Matches:
+    """The rows of the persons in these lists, of which there is at least one."""
+    if table.source.kind not in TABLE_KINDS.values():
+        raise SourceRefused(f"{table.source.name} is not a table, so it has no column {lists[0].column}")
+    by_column: dict[str, list[str]] = {}
+    for entry in lists:
+        by_column.setdefault(entry.column, []).extend(entry.ids)
+    each = [find_persons(table.source, column, ids, parse_read_as(read_as)) for column, ids in by_column.items()]
+    return Matches(
+        each[0].numbers,
+        np.logical_or.reduce([matches.is_listed for matches in each]),
+        frozenset().union(*(matches.found for matches in each)),
+        tuple(note for matches in each for note in matches.notes),
+    )
+
+
+def retire(
+    vault: Vault, folder: Folder, name: str, exclusions: Exclusions, tables: Iterable[tuple[int, Digest]]
+) -> set[Digest]:
+    """Store the record with these tables retired, and rule out all their copies. Returns those fingerprints."""
+    exclusions = replace(exclusions, retired=tuple(dict.fromkeys([*exclusions.retired, *tables])))
+    vault.exclusions.keep(name, exclusions)
+    copies = set(copies_of(exclusions.retired, vault, folder.approvals))
+    for fingerprint in copies:
+        vault.exclusions.retire(fingerprint, name)
+    return copies
+
+
+@contextmanager
+def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iterator[Addition]:
+    """Yield new content for a data set, without the persons that are excluded from it."""
+    records = vault.exclusions.all()
+    if not records:
+        yield Addition(content)
+        return
+    table = Table(_source_of(content), content.files[0].path, content.columns)
+    if name not in records:
+        for other, record in records.items():
+            is_candidate = content.kind != IMAGES and content.plain_bytes in dict(record.retired)
+            if is_candidate and (content.plain_bytes, table.sha256()) in record.retired:
+                raise SourceRefused(f"the data has persons who were excluded from {other}: add it with --name {other}")
+        yield Addition(content)
+        return
+    try:
+        matches = find_excluded(table, records[name].lists, records[name].read_as)
+    except (TableError, SourceRefused) as error:
+        raise SourceRefused(f"cannot keep the excluded persons out of {name}, so nothing was added: {error}") from error
+    note = f"left out {counted(int(matches.is_listed.sum()), 'row')} of persons who are excluded from {name}"
+    with ExitStack() as stack:
+        addition = Addition(content)
+        if matches.found:
+            addition = stack.enter_context(without_excluded(vault, folder, name, table, matches))
+        yield replace(addition, notes=(note, *matches.notes))
+
+
+@contextmanager
+def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matches: Matches) -> Iterator[Addition]:
+    """Yield the table without the matching rows. Its published columns stay the same."""
+    if matches.is_listed.all():
+        raise SourceRefused(f"all rows of {table.source.name} belong to excluded persons, so no version was added")
+    exclusions, files = vault.exclusions.read(name), list[ScratchFile]()
+    read_as = parse_read_as(exclusions.read_as)
+
+    def store(kind: str, pieces: Iterable[bytes]) -> TableSource:
+        files.append(file := stack.enter_context(ScratchFile(folder.vault)))
+        buffered = io.BufferedWriter(file, 1 << 20)
+        buffered.writelines(pieces)
+        buffered.detach()
+        return TableSource(table.source.name, kind, file.size_bytes, file.open)
+
+    def add(add_version: Callable[[Content], Version]) -> Version:
+        # Before the version exists, so that it is never used without this record.
+        record = replace(exclusions, filtered=(*exclusions.filtered, made))
+        retire(vault, folder, name, record, [(table.source.size_bytes, made.parent)])
+        _carry_history(StudyRecords(folder.approvals, vault.sealer), made, matches)
+        version = add_version(content)
+        filtered = (*exclusions.filtered, replace(made, root=version.root))
+        vault.exclusions.keep(name, replace(vault.exclusions.read(name), filtered=filtered))
+        return version
+
+    with ExitStack() as stack:
+        copy = copy_rows(table.source, matches.numbers[~matches.is_listed], read_as, store)
+        made = _describe(table, copy, matches, exclusions)
+        file_name = table.file_name if copy.kind == table.source.kind else f"{Path(table.file_name).stem}.{copy.kind}"
+        content = Stream(file_name, copy.kind, table.columns, copy.size_bytes, files[-1].read_at)
+        yield Addition(content, (), add)
+
+
+def _describe(table: Table, copy: TableSource, matches: Matches, exclusions: Exclusions) -> Filtered:
+    parent, removed = table.sha256(), matches.numbers[matches.is_listed]
+    earlier = exclusions.origin_of(parent) or Filtered(parent, parent, 0, 0, ())
+    values = Counter(vanishing_values(table.source, removed, parse_read_as(exclusions.read_as)))
+    values.update(dict(earlier.values))
+    return Filtered(_sha256(copy), parent, len(exclusions.lists), earlier.rows + len(removed), tuple(values.items()))
+
+
+def _carry_history(records: StudyRecords, made: Filtered, matches: Matches) -> None:
+    """Otherwise a cohort could be trimmed differently than before, which would expose other persons."""
+    if (history := records.history(made.parent)) != History() and records.history(made.table) == History():
+        cohorts = tuple(without_rows(record, matches.is_listed) for record in history.cohorts)
+        records.keep_history(made.table, replace(history, cohorts=cohorts))
+
+
+def _source_of(content: Content) -> TableSource:
+    def open_file() -> BinaryIO:
+        if isinstance(content, Source):
+            return content.root.open("rb")
+        assert isinstance(content, Stream)
+        chunk = lambda index: content.read_at(index * CHUNK_BYTES, CHUNK_BYTES)  # noqa: E731
+        return io.BufferedReader(ChunkReader(chunk, CHUNK_BYTES, content.plain_bytes))
+
+    return TableSource(content.files[0].path, content.kind, content.plain_bytes, open_file)
+
+
+def _sha256(source: TableSource) -> Digest:
+    with source.open() as file:
+        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]

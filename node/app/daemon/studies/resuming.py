@@ -1,0 +1,141 @@
+"""Resumes a study that an exclusion of persons has paused, once this member's approver accepts the risk.
+
+The approval on the ledger stays as it is, so no other member has to act, and none learns how many rows were removed.
+Only this member's records of that approval change: they then name the new version.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+from node.analytics.data.choices import NO_CHOICES, Choices
+from node.analytics.errors import AnalyticsError
+from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.versions import EXPOSURE
+from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, read_selection
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.exclusions import sha256_of
+from node.app.folder.settings import Folder
+from node.app.folder.study_records import StudyChoices, StudyRecords
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.edge.vault import Vault, VaultError, Version
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyView
+from node.ml.ports import LearnerError
+from node.operator import OperatorRefusal, StudyOptions
+from node.operator.study_shapes import StudyReview
+
+
+@dataclass(frozen=True, slots=True)
+class Resumptions:
+    """Methods raise `OperatorRefusal`."""
+
+    org: OrgId
+    folder: Folder
+    state: StateReader
+    rows: ApprovedRows
+    records: StudyRecords
+    data: StudyData
+    vault: Callable[[], Vault]
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    async def run(self, study: StudyView, options: StudyOptions, *, is_final: bool) -> StudyReview:
+        """Check the new version against a paused study and, if `is_final`, resume the study with it."""
+        async with self.lock:
+            try:
+                return await self._run(study, options, is_final=is_final)
+            except (AnalyticsError, LearnerError, VaultError, OSError) as error:
+                raise OperatorRefusal(str(error)) from error
+
+    async def _run(self, study: StudyView, options: StudyOptions, *, is_final: bool) -> StudyReview:
+        approval, name = study.approval_of(self.org), self.rows.retired_by(study.id)
+        if approval is None or name is None:
+            raise OperatorRefusal("the study is no longer paused")
+        self._require_possible(study, options, name)
+        before = await asyncio.to_thread(self.data.choices, study)
+        selection, sha256, notes = await asyncio.to_thread(self._successor, study.id, approval.data, name, before)
+        choices = replace(before, sha256=sha256)
+        await self.data.evict(study.id)
+        try:
+            path, read_as = await self.rows.choose(study.id, selection), (*choices.read_as, *selection.read_as)
+            loaded, _ = await self.data.review(study, path, replace(choices, read_as=read_as))
+        finally:
+            await self.data.evict(study.id)
+            await self.rows.release(study.id)
+        problems = [
+            f"version {selection.number} of {name} has missing values in {column}, which your approval doesn't "
+            f"declare; to continue with it, run: lepton study amend {study.id.hex()[:8]}"
+            for column in sorted({*loaded.incomplete} - {*approval.incomplete})
+        ]
+        if is_final and problems:
+            raise OperatorRefusal("\n".join(problems))
+        if is_final:
+            fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
+            await asyncio.to_thread(AuditTrail(self.folder).require, "study-resumed", **fields)
+            stored = replace(choices, notes=(*notes, *loaded.notes))
+            await asyncio.to_thread(self.records.keep_choices, study.id, approval.data, stored)
+            # The study stays paused until this write.
+            await self.rows.keep(study.id, selection, approval.data)
+            self.data.errors.pop(study.id, None)
+        return {
+            "data": f"{selection.data}@{selection.number}",
+            "choices": Choices.model_validate_json(choices.choices).model_dump(mode="json"),
+            "rows": loaded.rows,
+            "incomplete": sorted(loaded.incomplete),
+            "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
+            "notes": [EXPOSURE, *notes, *loaded.notes],
+            "problems": problems,
+        }
+
+    def _require_possible(self, study: StudyView, options: StudyOptions, name: str) -> None:
+        id_, defaults = study.id.hex()[:8], NO_CHOICES.model_dump(mode="json")
+        has_choices = any(value != defaults.get(option) for option, value in options.choices.items())
+        if options.data or options.read_as or has_choices or options.data_set not in ("", f"{self.org}/{name}"):
+            raise OperatorRefusal(
+                f"the study is paused, and resumes with its earlier options on the new version of {name}: run lepton "
+                f"study approve {id_} without data or options. To change them: lepton study amend {id_}"
+            )
+        for query in training.open_queries(view(self.state, training.CONTRACT)):
+            # Its remaining rounds would otherwise read other rows than its first.
+            if query.study == study.id and query.active:
+                raise OperatorRefusal(
+                    f"query {query.id.hex()[:8]} began before the exclusion, and ends once the ledger has this "
+                    "member's refusal; approve the study after that"
+                )
+
+    def _successor(
+        self, study: Digest, approved: Digest, name: str, before: StudyChoices
+    ) -> tuple[SelectedDataSet, Digest, list[str]]:
+        """The study's own table without the persons if that is in the vault, or else the latest version. Blocking."""
+        vault = self.vault()
+        exclusions = vault.exclusions.read(name)
+        successor = exclusions.successor_of(before.sha256)
+        exact: Version | None = (
+            None if successor is None or successor.root is None else vault.records.find(name, successor.root)
+        )
+        is_exact = exact is not None and vault.exclusions.retired_by(exact.root) is None
+        version = exact if exact is not None and is_exact else vault.records.version(name)
+        vault.require_usable(version)
+        if _sheets(before.read_as) != _sheets(exclusions.read_as):
+            raise OperatorRefusal(
+                f"the study reads another sheet than the exclusion did; amend study {study.hex()[:8]}"
+            )
+        notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]
+        if not is_exact:
+            notes.append(
+                "WARNING: that version also has other changes than the exclusion. Comparing results reveals the sums "
+                "of all rows that differ, and their values if they are few"
+            )
+        earlier = read_selection(self.folder.approvals, study, approved)
+        read_as = () if earlier is None else earlier.read_as
+        return (
+            SelectedDataSet(version.data, version.number, version.root, read_as=read_as),
+            sha256_of(vault, version),
+            notes,
+        )
+
+
+def _sheets(read_as: tuple[str, ...]) -> list[str]:
+    return [hint for hint in read_as if hint.startswith("sheet=")]

@@ -1,0 +1,80 @@
+"""Recognizes copies of tables that have excluded persons, and rules them out. See docs/opt-out.md.
+
+Functions block, and raise `OSError` and `VaultError`.
+"""
+
+import hashlib
+import os
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from node.app.folder.commitments import FileCommitment, file_commitment, parse_commitment, read_record
+from node.base.limits import GROUP_IDS
+from node.base.read_hints import ZEROED
+from node.base.types import Digest
+from node.edge.vault import Vault, VaultError, Version
+from node.ml.ports import LearnerError
+from node.programs.data_folder import DataFolderError, scan
+from node.programs.extra_files import digest_of
+
+
+def sha256_of(vault: Vault, version: Version) -> Digest:
+    """The SHA-256 of a version's only file."""
+    with vault.inspect(version) as file:
+        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+
+
+def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, approvals: Path) -> Iterator[Digest]:
+    """The fingerprints of all own versions and approved files that have one of these sizes and SHA-256s."""
+    sizes = {size for size, _ in tables}
+    for version in vault.look()[0]:
+        # What cannot be read is not used either.
+        with suppress(VaultError):
+            is_candidate = version.received is None and version.plain_bytes in sizes
+            if is_candidate and (version.plain_bytes, sha256_of(vault, version)) in tables:
+                yield version.root
+    for approved in _approved_files(approvals):
+        if any(file_commitment(approved.salt, sha256) == approved.commitment for _, sha256 in tables):
+            yield approved.commitment
+
+
+def require_no_retired_copy(path: Path, vault: Vault) -> None:
+    """Raise `LearnerError` if the file or folder contains a table from which persons were excluded."""
+    try:
+        files = scan(path).files.values() if path.is_dir() else [str(path)]
+        retired = {table: name for name, record in vault.exclusions.all().items() for table in record.retired}
+    except (DataFolderError, VaultError) as error:
+        raise LearnerError(f"cannot check the data for excluded persons: {error}") from error
+    sizes = {size for size, _ in retired}
+    for file in files:
+        if (size := os.path.getsize(file)) in sizes and (name := retired.get((size, _sha256(Path(file))))):
+            raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
+
+
+def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None) -> tuple[str, ...]:
+    """The hint with which a private job counts what was excluded from this version of a data set, if anything was."""
+    records, name = vault.records_of(data)
+    if records is not vault.records or not (exclusions := vault.exclusions.read(name)).filtered:
+        return ()
+    if (origin := exclusions.origin_of(_sha256(path))) is None:
+        return ()
+    # Imported lazily: loads pyarrow.
+    from node.tables.matching import match_names
+
+    values, columns = dict(origin.values), [entry.column for entry in exclusions.lists]
+    units = match_names([] if unit is None else [unit], list(values))
+    # Only the program knows which column its `group_ids` reads.
+    names = match_names(columns, list(values)) if unit == GROUP_IDS else units
+    return (f"{ZEROED}{origin.rows},{max((values[name] for name in names), default=0)}",)
+
+
+def _approved_files(approvals: Path) -> Iterator[FileCommitment]:
+    for path in approvals.glob("*.json"):
+        # The others are data sets, or damaged.
+        with suppress(KeyError, TypeError, ValueError):
+            yield parse_commitment(read_record(path))
+
+
+def _sha256(path: Path) -> Digest:
+    return Digest(bytes.fromhex(digest_of(path)))

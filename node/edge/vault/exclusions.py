@@ -1,0 +1,137 @@
+"""The persons that are excluded from each data set, and the data that may no longer be used because it has them.
+
+`vault/exclusions/` has an encrypted record for each data set. Its folder `retired/` has a file for each fingerprint of
+a version and each commitment to a file that may not be used. Those hold only the data set's name, and need no key.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.base.codec import DecodeError, decode, encode
+from node.base.errors import ExplainedError
+from node.base.locks import take_lock
+from node.base.ports import Sealer
+from node.base.types import Digest
+from node.edge.vault.errors import Busy, VersionDamaged
+from node.edge.vault.records import WriteFile
+
+_FOLDER = "exclusions"
+_SUFFIX = ".ids"
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class IdList:
+    """The ids of one exclusion."""
+
+    column: str
+    ids: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Filtered:
+    """A table that was made from another by removing persons. Tables are named by their SHA-256."""
+
+    table: Digest
+    parent: Digest
+    lists: int
+    """How many of the data set's lists were applied."""
+    rows: int
+    """How many rows were removed, here and from its ancestors. A private job counts them, with weight 0."""
+    values: tuple[tuple[str, int], ...]
+    """Likewise the number of distinct values of each column, for a job with a privacy unit."""
+    root: Digest | None = None
+    """The fingerprint of the table's version, once it has one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Exclusions:
+    """What is known about one data set. It only grows."""
+
+    lists: tuple[IdList, ...] = ()
+    read_as: tuple[str, ...] = ()
+    retired: tuple[tuple[int, Digest], ...] = ()
+    """The size and SHA-256 of each table that has one of the persons."""
+    filtered: tuple[Filtered, ...] = ()
+
+    def origin_of(self, table: Digest) -> Filtered | None:
+        """How the table was made; None if no rows were removed from it."""
+        return next((entry for entry in reversed(self.filtered) if entry.table == table), None)
+
+    def successor_of(self, table: Digest) -> Filtered | None:
+        """The last table that differs from this one only by excluded persons."""
+        successor = None
+        for entry in self.filtered:
+            if entry.parent in (table, successor and successor.table):
+                successor = entry
+        return successor
+
+
+def retired_by(vault: Path, fingerprint: Digest) -> str | None:
+    """The data set whose exclusions rule out this version or approved file; None if it may be used."""
+    try:
+        return (vault / _FOLDER / "retired" / fingerprint.hex()).read_text()
+    except FileNotFoundError:
+        return None
+
+
+def has_exclusions(vault: Path) -> bool:
+    """Whether any data is retired."""
+    return (vault / _FOLDER / "retired").exists()
+
+
+class ExclusionStore:
+    """The files. Methods block, and raise `OSError` and `VaultError`."""
+
+    def __init__(self, vault: Path, sealer: Sealer, write: WriteFile) -> None:
+        self._vault = vault
+        self._folder = vault / _FOLDER
+        self._sealer = sealer
+        self._write = write
+
+    def all(self) -> dict[str, Exclusions]:
+        """The records by data set."""
+        return {path.stem: self.read(path.stem) for path in sorted(self._folder.glob(f"*{_SUFFIX}"))}
+
+    def read(self, name: str) -> Exclusions:
+        """A data set's record, which is empty if nobody is excluded."""
+        path = self._folder / f"{name}{_SUFFIX}"
+        try:
+            return decode(Exclusions, self._sealer.open(path.name, path.read_bytes()))
+        except FileNotFoundError:
+            if all(marker.read_text() != name for marker in self._folder.glob("retired/[0-9a-f]*")):
+                return Exclusions()
+            problem = "missing"
+        except (DecodeError, ExplainedError):
+            problem = "damaged"
+        raise VersionDamaged(f"the list of persons excluded from {name} is {problem}: restore {path} from a backup")
+
+    def keep(self, name: str, exclusions: Exclusions) -> None:
+        """Replace a data set's record. Hold `locked` from reading it until then."""
+        path = self._folder / f"{name}{_SUFFIX}"
+        self._write(path, self._sealer.seal(path.name, encode(exclusions)))
+
+    def retire(self, fingerprint: Digest, name: str) -> None:
+        """Rule out a version or an approved file for good."""
+        (self._folder / "retired").mkdir(mode=0o700, exist_ok=True)
+        self._write(self._folder / "retired" / fingerprint.hex(), name.encode())
+
+    def retired_by(self, fingerprint: Digest) -> str | None:
+        """See the function `retired_by`."""
+        return retired_by(self._vault, fingerprint)
+
+    @contextmanager
+    def locked(self, name: str) -> Iterator[None]:
+        """Keep other commands from adding a version of the data set, which could miss a new list. Raises `Busy`."""
+        self._vault.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._folder.mkdir(mode=0o700, exist_ok=True)
+        try:
+            lock = take_lock(self._folder / f"{name}.lock")
+        except BlockingIOError as error:
+            raise Busy(f"another command is adding a version of {name}: wait for it to finish") from error
+        try:
+            yield
+        finally:
+            os.close(lock)
