@@ -5,12 +5,14 @@ import io
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any, Final, TypedDict
 
 from node.app.admin.audit_report import Record
 from node.app.folder.data_import import without_fingerprint
+from node.app.folder.data_links import IMPORT_FOLDER
 from node.base.text import is_text
 from node.common.timestamps import iso
 
@@ -113,22 +115,7 @@ class Filter:
 
     def names_data(self, record: Record) -> bool:
         """Whether the record is about `data`, which may be a file's name from before it was imported."""
-        wanted = PurePosixPath(self.data)
-        for name in _data_of(record):
-            original = PurePosixPath(without_fingerprint(name))
-            if name in (str(wanted), f"{self.own}/{self.data}"):
-                return True
-            if "version" not in record.fields and wanted.name == original.name and not name.startswith(f"{self.own}/"):
-                return "/" not in self.data or bool(wanted.suffix) or wanted.is_absolute()
-            # Only a data set's name, not its file's suffix, is in the vault's name for an imported file.
-            stem = re.sub("[^a-z0-9]+", "-", wanted.stem.lower()).strip("-")[:40] or "rows"
-            if (
-                str(original) != name
-                and str(original) == f"{self.own}/{stem}"
-                and without_fingerprint(self.data) == self.data
-            ):
-                return True
-        return False
+        return any(_is_named(name, self.data, self.own) for name in _data_of(record))
 
 
 def entry_of(record: Record) -> AuditEntry:
@@ -172,6 +159,19 @@ def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
         columns = (escape_formulas(pa.array(cells, pa.string()))[0].to_pylist() for cells in zip(*batch, strict=True))
         csv.writer(text := io.StringIO()).writerows(zip(*columns, strict=True))
         yield text.getvalue().encode()
+
+
+@lru_cache(maxsize=1024)
+def _is_named(name: str, text: str, own: str) -> bool:
+    wanted, original = PurePosixPath(text), without_fingerprint(name)
+    if name in (str(wanted), f"{own}/{text}"):
+        return True
+    if name.startswith(f"{own}/") and not name.startswith(f"{IMPORT_FOLDER}/"):
+        # The vault names an imported file after its stem.
+        stem = re.sub("[^a-z0-9]+", "-", wanted.stem.lower()).strip("-")[:40] or "rows"
+        return name != original == f"{own}/{stem}"
+    is_path = bool(wanted.suffix) or name.startswith(f"{IMPORT_FOLDER}/")
+    return is_path and wanted.name == PurePosixPath(original).name
 
 
 def _data_of(record: Record) -> list[str]:

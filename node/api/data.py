@@ -10,7 +10,14 @@ from typing import TYPE_CHECKING, Any
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
 from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
-from node.api.data_versions import delete_orphans, find_corruption, public_metadata, read_replicas, scan_versions
+from node.api.data_versions import (
+    delete_orphans,
+    find_corruption,
+    public_metadata,
+    read_replicas,
+    scan_versions,
+    trail_fields,
+)
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import DataSet, ListedDataSet
@@ -357,6 +364,7 @@ class Data:
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
+        await self._session.require_record("data-exported", **trail_fields(selected), to=to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))
         )
@@ -376,9 +384,9 @@ class Data:
                     "Restoring the metadata from a backup will then no longer recover the version."
                 )
             )
-            return Removed(
-                damage.number, await run_in_thread(lambda: vault.remove_damaged(damage)), (), is_damaged=True
-            )
+            strays = await run_in_thread(lambda: vault.remove_damaged(damage))
+            await session.record("data-removed", data=damage.data, version=damage.number)
+            return Removed(damage.number, strays, (), is_damaged=True)
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
         live_replicas = tuple(
@@ -393,8 +401,9 @@ class Data:
         notes = tuple(use.effect for use in uses)
         session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}", notes=notes))
         for withdrawal in filter(None, (use.withdrawal for use in uses)):
-            WithdrawalFiles(Folder(session.folder)).add(withdrawal)
+            await session.store_withdrawal(withdrawal)
         strays = await run_in_thread(lambda: vault.remove(selected))
+        await session.record("data-removed", **trail_fields(selected))
         return Removed(selected.number, strays, live_replicas, ended=tuple(use.name for use in uses))
 
     async def _register_snapshot(

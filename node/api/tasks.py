@@ -11,6 +11,7 @@ from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond, SignOff
@@ -20,6 +21,7 @@ from node.engine.tasks import TaskStore
 from node.ledger.contracts.tasks import RangeId, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 from node.operator import DaemonRefused, OperatorRefusal, Outcome, topics
+from node.operator.actor import caller
 from node.operator.compute_shapes import LedgerTask
 from node.programs.extra_files import digest_of
 
@@ -157,6 +159,7 @@ class Tasks:
             approvals.drop(lambda first: first.decision.subject == held[0].task, "the results were withheld")
             for held_range in self._ranges(held[0].task):
                 self._task_store.withhold(held_range)
+            AuditTrail(Folder(self._session.folder)).record("task-results-withheld", actor=caller(), task=held[0].task)
             return held
         with commenting(comment):
             outcome = self.release(task)
@@ -178,6 +181,7 @@ class Tasks:
             return first.outcome
         except OperatorRefusal as refusal:
             raise DaemonRefused(str(refusal)) from refusal
+        AuditTrail(Folder(self._session.folder)).require("task-results-released", actor=caller(), task=id_)
         sign_off.first_approvals.remove(decision)
         for held_range in ranges:
             self._task_store.release(held_range)

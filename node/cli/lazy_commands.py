@@ -58,7 +58,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "web": ("web", "Print a login link for this member's web dashboard."),
     },
     "Audit": {
-        "audit": ("audit", "Report who accessed which data, when and why."),
+        "audit": ("audit", "Report what was done with data, by whom, when, and who approved it."),
         "prove": ("proof", "Create a Merkle proof of a transaction or a state value."),
         "verify": ("proof", "Verify a proof, an audit, a model card or a statistical result offline."),
     },

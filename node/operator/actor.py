@@ -10,7 +10,7 @@ import pwd
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 _KEY = "lepton-actor"
@@ -23,6 +23,8 @@ class Actor:
     name: str
     via: Literal["command", "dashboard", "api"]
     is_admin: bool = False
+    sudo_user: str = field(default="", compare=False)
+    """A command's `SUDO_USER`. It is unverified, because the user controls the environment."""
 
 
 ACTOR: ContextVar[Actor | None] = ContextVar("actor", default=None)
@@ -41,7 +43,7 @@ def acting_as(actor: Actor | None) -> Iterator[None]:
 
 def caller() -> Actor:
     """The user of the current request, or else the Unix user of this process."""
-    return ACTOR.get() or unix_user()
+    return ACTOR.get() or replace(unix_user(), sudo_user=os.environ.get("SUDO_USER", "")[:64])
 
 
 def unix_user() -> Actor:
@@ -53,7 +55,7 @@ def unix_user() -> Actor:
 
 def to_metadata(actor: Actor) -> tuple[tuple[str, str], ...]:
     """The gRPC metadata that names an actor."""
-    return ((_KEY, json.dumps([actor.name, actor.via, actor.is_admin])),)
+    return ((_KEY, json.dumps([actor.name, actor.via, actor.is_admin, actor.sudo_user])),)
 
 
 def from_metadata(metadata: Iterable[tuple[str, Any]]) -> Actor:

@@ -103,7 +103,7 @@ class MemberNode(LedgerNode):
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
-        rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault)
+        rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault, self.auditor.on_job)
         self._gate = ConsentGate(
             self.org, self._pending, rows, Programs(self._folder), partial(is_stale, self.engine.replica)
         )
@@ -206,6 +206,7 @@ class MemberNode(LedgerNode):
         self.capabilities = [
             withdrawals,
             upkeep,
+            self.auditor,
             self.renewal,
             self.duties,
             Reachability(self.store.state, clock, self.fetcher, self.transport.connected, partial(proves, router)),
@@ -307,7 +308,7 @@ class MemberNode(LedgerNode):
                 folder=self._folder.tasks,
                 submit=submit,
                 why_not_allowed=program_rule(self._folder, self.store.state),
-                data=OwnDataSets(rows, self._pending),
+                data=OwnDataSets(rows, self._pending, self.auditor.on_task),
                 why_stopped=self._gate.why_not_task,
                 leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),

@@ -9,7 +9,7 @@ import os
 import shutil
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -80,9 +80,16 @@ class ApprovedRows:
     """Implements the training engine's `Rows` interface."""
 
     def __init__(
-        self, org: OrgId, folder: Folder, state: StateReader, clock: Clock, vault: Callable[[], Vault]
+        self,
+        org: OrgId,
+        folder: Folder,
+        state: StateReader,
+        clock: Clock,
+        vault: Callable[[], Vault],
+        record_use: Callable[[JobView], Awaitable[None]] | None = None,
     ) -> None:
-        """`vault` opens the member's vault with its current data keys."""
+        """`vault` opens the member's vault with its current data keys. `record_use` precedes each use."""
+        self._record_use = record_use
         self._org = org
         self._folder = folder
         self._state = state
@@ -152,7 +159,14 @@ class ApprovedRows:
         path = await asyncio.to_thread(self._path, job, None if own is None else own.data)
         # Checked in every round, because the budget may be newer than the approval.
         await self.require_no_bypass(path, [] if own is None else [dataset.data for dataset in own.used])
+        if (job_view := training.job(view(self._state, training.CONTRACT), job)) is not None and job_view.active:
+            await self.record_use(job_view)
         return path
+
+    async def record_use(self, job: JobView) -> None:
+        """Add to the audit trail that a job or query reads rows, unless it is there. Raises `LearnerError`."""
+        if self._record_use is not None:
+            await self._record_use(job)
 
     async def selection(self, job: Digest) -> FileCommitment | SelectedDataSet | None:
         """The record of the approval on the ledger, or else of the last attempt. Raises `LearnerError`, `OSError`."""

@@ -35,6 +35,8 @@ FIELD_CHARACTERS_MAX: Final = 4096
 FIRST_LINK: Final = "0" * 64
 """What the first line has in place of a digest."""
 _FILE: Final = re.compile(r"\d{4}-\d\d-\d\d\.jsonl")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+"""Python keeps the bytes of an undecodable file name in these, which UTF-8 cannot represent."""
 _lost: Final = Counter[Path]()
 """By directory, how many entries this process failed to write. The next entry says so."""
 
@@ -68,6 +70,7 @@ class AuditTrail:
         entry: dict[str, object] = {"event": _bounded(event)}
         if person is not None:
             entry |= {"person": _bounded(person.name), "via": person.via}
+            entry |= {"sudo_user": _bounded(person.sudo_user)} if person.sudo_user else {}
         entry["fields"] = {
             name[:64]: _bounded(value) for name, value in list(fields.items())[:FIELDS_MAX] if value is not None
         }
@@ -175,5 +178,5 @@ def _bounded(value: object, characters_max: int = FIELD_CHARACTERS_MAX) -> objec
     if isinstance(value, list | tuple) and characters_max == FIELD_CHARACTERS_MAX:
         share = (characters_max - 1) // max(min(len(value), ITEMS_MAX), 1)
         return [_bounded(item, share) for item in value[:ITEMS_MAX]] + ["..."] * (len(value) > ITEMS_MAX)
-    text = value.hex() if isinstance(value, bytes) else str(value)
+    text = value.hex() if isinstance(value, bytes) else _SURROGATE.sub("\N{REPLACEMENT CHARACTER}", str(value))
     return text if len(text) <= characters_max else text[: characters_max - 3] + "..."

@@ -1,6 +1,6 @@
 """A member's task policy: which programs it runs, and how they access its datasets."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -23,7 +23,10 @@ from node.ml.ports import LearnerError
 class OwnDataSets:
     """Implements `DataSets`. Rows are decrypted only to memory."""
 
-    def __init__(self, rows: ApprovedRows, state: StateReader) -> None:
+    def __init__(
+        self, rows: ApprovedRows, state: StateReader, record_use: Callable[[Digest, str, int], Awaitable[None]]
+    ) -> None:
+        self._record_use = record_use
         self._rows = rows
         self._state = state
 
@@ -32,6 +35,7 @@ class OwnDataSets:
         dataset = sharing.data_set(view(self._state, sharing.NAME), data)
         if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")
+        await self._record_use(task, data, dataset.number)
         try:
             yield await self._rows.choose(key, SelectedDataSet(data, dataset.number, dataset.commitment))
         finally:

@@ -97,7 +97,7 @@ class DecisionGate(Capability):
 
     async def _send_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         try:
-            results = await self.transactions.submitter.submit_many(calls)
+            results = await self.transactions.submit_many(calls)
         except SubmissionRefused as refused:
             raise OperatorRefusal(f"{refused} ({refused.code})") from refused
         for (contract, method, _), result in zip(calls, results, strict=True):

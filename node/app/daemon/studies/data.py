@@ -158,6 +158,11 @@ class StudyData:
     ) -> Int32s:
         if (why := self.why_not_asked(study, query)) is not None:
             raise AnalyticsError(why)
+        try:
+            await self._rows.record_use(query)
+        except LearnerError as error:
+            self.errors[study.id] = str(error)
+            raise AnalyticsError(str(error)) from error
         if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
             with self._validating(study, asked):
                 frame = await self.held_out.frame(query.id, asked, study.terms.owners)

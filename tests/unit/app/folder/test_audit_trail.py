@@ -1,0 +1,178 @@
+"""The audit trail's files: several writers, crashes, edits, and what a reader makes of them."""
+
+import csv
+import fcntl
+import hashlib
+import json
+import os
+import stat
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from typer.testing import CliRunner
+
+from node.api import InvalidArgument, Member
+from node.app.folder import audit_trail
+from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
+from node.app.folder.settings import Folder, Settings, write_settings
+from node.cli.main import lepton
+from node.operator.actor import Actor
+
+ANN = Actor("ann", "dashboard")
+
+
+@pytest.fixture
+def trail(tmp_path):
+    write_settings(tmp_path, Settings(org="north", listen="127.0.0.1:1"))
+    return AuditTrail(Folder(tmp_path))
+
+
+def member_of(trail):
+    return Member(trail.directory.parent, say=lambda text: None)
+
+
+def lines_of(trail):
+    return [line for path in trail.files() for line in path.read_bytes().splitlines(keepends=True)]
+
+
+def audit(trail, *options):
+    return CliRunner().invoke(lepton, ["--dir", str(trail.directory.parent), "audit", *options])
+
+
+def test_concurrent_writers_make_one_private_chain(trail):
+    # Each call opens the lock anew, so threads contend for it as processes do.
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda number: AuditTrail(Folder(trail.directory.parent)).require("e", n=number), range(60)))
+
+    entries = [json.loads(line) for line in lines_of(trail)]
+    digests = ["0" * 64, *(hashlib.sha256(line).hexdigest() for line in lines_of(trail))]
+    assert sorted(entry["fields"]["n"] for entry in entries) == list(range(60))
+    assert [entry["previous"] for entry in entries] == digests[:-1]
+    assert [stat.S_IMODE(path.stat().st_mode) for path in (trail.directory, trail.files()[0])] == [0o700, 0o600]
+
+
+async def test_a_write_that_a_crash_cut_short_is_not_damage(trail):
+    trail.record("first")
+    with trail.files()[0].open("ab") as file:
+        file.write(b'{"time_ms": 1, "event": "torn", "fields": {"ref": "ab"')
+    assert (await member_of(trail).audit.trail())["total"] == 1
+    assert not trail.has("ab", 0)
+
+    trail.record("second")
+
+    report = await member_of(trail).audit.trail()
+    assert ([entry["event"] for entry in report["entries"]], report["damage"]) == (["first", "second"], [])
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        lambda a, b, c: [a, b.replace(b"ann", b"bob"), c],
+        lambda a, b, c: [a, c],
+        lambda a, b, c: [a, c, b],
+        lambda a, b, c: [a, b, b, c],
+        lambda a, b, c: [a, b"\xff[[[\n", b, c],
+        lambda a, b, c: [a, b, c, b'{"time_ms": 1e999, "event": 1, "fields": []}\n'],
+    ],
+)
+def test_an_edit_is_detected(trail, edit):
+    for event in "abc":
+        trail.record(event, actor=ANN)
+    assert audit(trail, "--verify").exit_code == 0
+
+    trail.files()[0].write_bytes(b"".join(edit(*lines_of(trail))))
+
+    assert audit(trail, "--verify").exit_code == 1
+    assert "WARNING: An entry was changed" in audit(trail).stdout
+
+
+async def test_removing_the_oldest_file_is_noted_and_removing_a_later_one_is_damage(trail):
+    for day in ("2020-01-01", "2020-01-02", "2020-01-03", "2020-01-04"):
+        trail.record("e")
+        trail.files()[-1].rename(trail.directory / f"{day}.jsonl")
+
+    trail.files()[0].unlink()
+    archived = await member_of(trail).audit.trail()
+    trail.files()[1].unlink()
+
+    assert (archived["damage"], "before 2020-01-02.jsonl" in archived["notes"][0]) == ([], True)
+    assert "2020-01-04.jsonl:1" in (await member_of(trail).audit.trail())["damage"][0]
+
+
+async def test_a_clock_that_was_set_back_keeps_the_chain(trail):
+    trail.record("first")
+    trail.files()[0].rename(trail.directory / "2999-01-01.jsonl")
+
+    trail.record("second")
+
+    assert (len(trail.files()), (await member_of(trail).audit.trail())["damage"]) == (1, [])
+
+
+def test_fields_are_bounded(trail):
+    trail.record("e" * 10**5, text="x" * 10**6, items=[["y" * 10**4]] * 10**3, **{f"f{at}": at for at in range(999)})
+
+    assert len(lines_of(trail)[0]) < 16_000
+
+
+async def test_entries_that_cannot_be_written_are_counted(trail, monkeypatch):
+    trail.record("first")
+    monkeypatch.setattr(audit_trail, "LOCK_WAIT_S", 0.01)
+    fcntl.flock(lock := os.open(trail.directory, os.O_RDONLY), fcntl.LOCK_EX)
+
+    trail.record("lost")
+    with pytest.raises(TrailUnwritable, match="holds its lock"):
+        trail.require("refused")
+    os.close(lock)
+    trail.record("last")
+
+    assert (await member_of(trail).audit.trail())["notes"][0].endswith(": 1.")
+
+
+def test_text_stays_text_in_a_spreadsheet_and_a_terminal(trail, tmp_path):
+    trail.record("commented", actor=Actor("=cmd()", "api"), data="+x;@y", comment="\x1b[2J\nforged \ud800 é")
+
+    assert audit(trail, "--csv", str(tmp_path / "out.csv")).exit_code == 0
+
+    (row,) = csv.DictReader((tmp_path / "out.csv").read_text("utf-8-sig").splitlines())
+    assert (row["Person"], row["Data"], row["Details"]) == ("'=cmd()", "'+x;'@y", "comment: �[2J�forged � é")
+    assert stat.S_IMODE((tmp_path / "out.csv").stat().st_mode) == 0o600
+    assert "comment: �[2J�forged" in audit(trail).stdout
+
+
+@pytest.mark.parametrize(
+    ("data", "events"),
+    [
+        ("patients", ["registered"]),
+        ("north/patients", ["registered"]),
+        ("east/patients", ["foreign"]),
+        ("data/train.csv", ["file"]),
+        ("train.csv", ["file"]),
+        ("/home/ann/Visits 2026.xlsx", ["imported"]),
+        ("visits-2026-0123456789ab", ["imported"]),
+        ("scan.nii.gz", ["copied"]),
+    ],
+)
+async def test_data_is_found_by_the_name_that_its_user_knows(trail, data, events):
+    trail.record("registered", data="north/patients", version=1)
+    trail.record("foreign", data=["east/patients"])
+    trail.record("file", data="data/train.csv")
+    trail.record("other-file", data="old/data.csv")
+    trail.record("imported", data="north/visits-2026-0123456789ab", version=1)
+    trail.record("copied", data="data/scan-0123456789ab.nii.gz")
+
+    assert [entry["event"] for entry in (await member_of(trail).audit.trail(data=data))["entries"]] == events
+
+
+async def test_filters_by_person_and_time_and_refuses_what_would_look_empty(trail):
+    trail.record("old", actor=ANN, at_ms=1_000)
+    trail.record("new", actor=ANN)
+    trail.record("other", actor=Actor("bob", "api"))
+    read = member_of(trail).audit.trail
+
+    assert [entry["event"] for entry in (await read(person="ann", since="2020-01-01"))["entries"]] == ["new"]
+    assert [entry["event"] for entry in (await read(until="1970-01-01T01:00:02+01:00"))["entries"]] == ["old"]
+    assert (await read(since="9999-01-01"))["total"] == 0
+    with pytest.raises(InvalidArgument, match="no data or file patiens"):
+        await read(data="patiens")
+    with pytest.raises(InvalidArgument, match="period is empty"):
+        await read(since="2027-01-01", until="2027-01-01")
