@@ -18,7 +18,7 @@ _JOB_SUMMARY = (
     "privacy_unit about"
 )
 _STUDY_SUMMARY = (
-    "id name purpose state reason proposer proposed_ms owners analysts sites awaited kinds quota used expires_ms "
+    "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used expires_ms "
     "amends superseded_by about"
 )
 FIELDS: dict[type, str] = {

@@ -144,6 +144,7 @@ class Studies:
 
         An amendment's confirmation lists the changes since the last version that this member approved. Without data,
         it reuses that approval's options and exactly its data. Omitted columns stay omitted even with other data.
+        Without data, it also resumes a study that `data.exclude` has paused. That needs no transaction.
 
         Args:
             study: The study's id or a unique prefix.
@@ -196,7 +197,11 @@ class Studies:
             words = f"Approve study {short(details['id'])} and answer its queries with your data?"
             allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
             notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
-            self._session.confirm(Question(published, "your approval", words=words, notes=notes))
+            question = Question(published, "your approval", words=words, notes=notes)
+            if details.get("paused"):
+                words = f"Accept that risk, and resume study {short(details['id'])} without the excluded persons?"
+                question = Question(words=words, notes=notes if allow_without_me else tuple(review["notes"]))
+            self._session.confirm(question)
             with commenting(comment):
                 outcome = accepted(await submit())
         if allow_without_me and (consent := await self._allow_without(details)).code == AWAITS_SECOND:

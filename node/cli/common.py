@@ -134,7 +134,8 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
             return
         # Scripts read the id from this line.
         receipt = f"accepted at height {outcome.height}: transaction {outcome.transaction.hex()}"
-        console.print(receipt, style="dim", soft_wrap=True)
+        if outcome.transaction:
+            console.print(receipt, style="dim", soft_wrap=True)
 
 
 def require_confirmation(question: Question, *, yes: bool, json: bool) -> None:

@@ -128,6 +128,40 @@ def refresh(context: typer.Context, name: Name, yes: Yes = False, json: Json = F
         report(result.outcome, as_json=False, done=f"Added version {result.version} of {name} ({rows}).")
 
 
+@commands.command()
+def exclude(
+    context: typer.Context,
+    name: Name,
+    column: Annotated[str, typer.Option(help="The column that identifies persons.")],
+    ids: Annotated[Path, typer.Option(help="A file with one id on each line, or a table that has the column.")],
+    read_as: table.ReadAs = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Exclude them without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Exclude persons who have opted out from a data set.
+
+    Adds a version without their rows, keeps them out of later versions, and stops every use of the earlier ones at this
+    member. Jobs end, and studies pause until an approver runs `lepton study approve`. This cannot be undone. It doesn't
+    recall trained models, published results or copies that others have. See docs/opt-out.md.
+
+    Example: lepton data exclude patients --column patient_id --ids opt-outs.txt
+    """
+    result = call_member(
+        context.obj,
+        lambda member: member.data.exclude(name, column=column, ids=ids, read_as=read_as or ()),
+        yes=yes,
+        json=json,
+    )
+    if json:
+        facts = {key: value for key, value in asdict(result).items() if key != "outcome"}
+        print_json({**facts, "transaction": None if result.outcome is None else result.outcome.transaction.hex()})
+        return
+    done = f"Removed {counted(result.rows, 'row')}" if result.rows else "Removed no rows"
+    print_text(f"{done}. Version {result.version} of {name} has none of the excluded persons.")
+    if result.stopped:
+        print_text(f"Stopped at this member: {', '.join(result.stopped)}. To see what waits for you: lepton status")
+
+
 @contextmanager
 def _printing_misfits(json: bool) -> Iterator[None]:
     try:

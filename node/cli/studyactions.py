@@ -150,6 +150,8 @@ def approve(
     For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
     that approval's data and options. If you name data with another name than before, only --omit carries over.
 
+    Without data, it also resumes a study that `lepton data exclude` has paused.
+
     Example: lepton study approve 5be1 --data rows.csv
     """
     options: dict[str, Any] = {

@@ -23,7 +23,11 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
         (
             study["id"][:8],
             study["name"],
-            f"waiting for {', '.join(study['awaited'])}" if study["awaited"] else study["state"],
+            f"waiting for {', '.join(study['awaited'])}"
+            if study["awaited"]
+            else "paused"
+            if study.get("paused")
+            else study["state"],
             f"{study['used']}/{study['quota']}",
             (study["amends"] or "")[:8],
             study["reason"],

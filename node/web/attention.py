@@ -79,7 +79,11 @@ def needs(
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
     ]
     items += [
-        Need("{by} proposed a study: {study}", {"by": one["proposer"], "study": one["name"]}, f"/studies/{one['id']}")
+        Need("A study is paused after an opt-out: {study}", {"study": one["name"]}, f"/studies/{one['id']}")
+        if one.get("paused")
+        else Need(
+            "{by} proposed a study: {study}", {"by": one["proposer"], "study": one["name"]}, f"/studies/{one['id']}"
+        )
         for one in studies
     ]
     items += [
