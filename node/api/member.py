@@ -14,6 +14,7 @@ from node.operator import OperatorClient, Outcome
 
 if TYPE_CHECKING:
     from node.api.agreements import Agreements
+    from node.api.approvals import Approvals
     from node.api.audit import Audit
     from node.api.contracts import Contracts
     from node.api.data import Data
@@ -119,6 +120,13 @@ class Member:
         from node.api.studies import Studies
 
         return Studies(self._session)
+
+    @cached_property
+    def approvals(self) -> "Approvals":
+        """What waits for a second approver."""
+        from node.api.approvals import Approvals
+
+        return Approvals(self._session)
 
     @cached_property
     def stats(self) -> "Stats":

@@ -20,7 +20,7 @@ from node.base.codec import encode
 from node.base.output_links import require_no_output_link
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
-from node.operator import DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
+from node.operator import AWAITS_SECOND, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
 from node.operator.actor import caller
 
 if TYPE_CHECKING:
@@ -147,12 +147,15 @@ class Session:
     async def store_withdrawal(self, withdrawal: Withdrawal) -> None:
         """Put a withdrawal into force without the daemon, and then record it. Raises `OSError`."""
         # Imported lazily: they load every contract.
+        from node.app.daemon.decisions.calls import drop_taken_back
         from node.app.folder.audit_facts import Facts
+        from node.app.folder.first_approvals import FirstApprovals
         from node.edge.storage import SqliteReader
         from node.ledger.memory import MemoryState
 
         folder, call = Folder(self.folder), (withdrawal.contract, withdrawal.method, withdrawal.payload)
         WithdrawalFiles(folder).add(withdrawal)
+        drop_taken_back(FirstApprovals(folder), withdrawal)
         event, fields = Facts(self.settings.org_id, folder, MemoryState()).call(*call)
         with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
             event, fields = Facts(self.settings.org_id, folder, state).call(*call)
@@ -232,8 +235,8 @@ class Session:
 
 
 def accepted(outcome: Outcome) -> Outcome:
-    """Return the outcome if the transaction was committed and accepted; otherwise raise `NotAccepted`."""
-    if not (outcome.final and outcome.accepted):
+    """Return the outcome of an accepted transaction or of a first approval; otherwise raise `NotAccepted`."""
+    if not (outcome.final and outcome.accepted) and outcome.code != AWAITS_SECOND:
         raise NotAccepted(outcome)
     return outcome
 

@@ -15,6 +15,7 @@ from node.analytics.errors import Rule
 from node.analytics.reports.build import build_report
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
+from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.queries import Queries
@@ -83,13 +84,14 @@ class Stats(Queries):
         """Return the result of an earlier query, without using the quota. Waits if it is still running."""
         return await self._result((await self._session.find("query", query)).hex())
 
-    async def approve(self, query: str) -> Outcome:
-        """Approve a query that its study does not permit automatically, after confirmation."""
+    async def approve(self, query: str, *, comment: str = "") -> Outcome:
+        """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
         summary = await self.get(query)
         if summary["decision"]:
             notes = (f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"])
             self._session.confirm(Question(notes=notes, words=f"Answer query {short(summary['id'])} with your data?"))
-        return accepted(await self._session.client.approve_query(bytes.fromhex(summary["id"])))
+        with commenting(comment):
+            return accepted(await self._session.client.approve_query(bytes.fromhex(summary["id"])))
 
     async def refuse(self, query: str, why: str) -> Outcome:
         """Refuse a query that waits for this member, which ends it. All members can read `why`."""

@@ -13,6 +13,7 @@ from node.app.daemon.consent.gate import ConsentGate
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
@@ -29,6 +30,7 @@ from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.proxy import read_proxy
+from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import StudyRecords
 from node.app.folder.users import Users
 from node.app.folder.vaults import vault_of, write_private
@@ -77,6 +79,7 @@ class MemberNode(LedgerNode):
         self._withdrawal_files = WithdrawalFiles(self._folder)
         # Whatever uses this member's data checks its permissions in this state.
         self._pending = PendingState(self.org, self.chain, self.store.state, self._withdrawal_files)
+        self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
         self._assemble_work(clock, entropy, members)
 
@@ -169,6 +172,7 @@ class MemberNode(LedgerNode):
             entropy,
             egress,
             trains_on_dask=self._settings.learning.engine == "dask",
+            sign_off=self._sign_off,
         )
         self._assemble_backend(clock, members, approvals, learner)
 
@@ -194,7 +198,8 @@ class MemberNode(LedgerNode):
                 self._gate.why_paused,
             ),
             self.training.results,
-            lambda contract, method, payload: self.backend.submit(contract, method, payload, SUBMIT_WAIT_S),
+            self._sign_off,
+            lambda *call: self._decisions.submit_approved(*call),
         )
 
     def _assemble_backend(
@@ -205,6 +210,7 @@ class MemberNode(LedgerNode):
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
             withdrawals,
+            self._assemble_decisions(withdrawals),
             upkeep,
             self.auditor,
             self.renewal,
@@ -240,8 +246,7 @@ class MemberNode(LedgerNode):
             org=self.org,
             engine=self.engine,
             store=self.store,
-            transactions=self._transactions,
-            withdrawals=withdrawals,
+            gate=self._decisions,
             approvals=approvals,
             studies=self.studies,
             job_files=job_files,
@@ -250,6 +255,14 @@ class MemberNode(LedgerNode):
             renewal=self.renewal,
             devices=DeviceCheck(self._settings.learning.device, self._settings.learning.memory_mb),
         )
+
+    def _assemble_decisions(self, withdrawals: Withdrawals) -> DecisionGate:
+        if self.engine.replica.silence is None or not self._sign_off.needs_two:
+            # A backup may have first approvals that were refused since.
+            why = "the member was restored, or no longer needs two people"
+            self._sign_off.first_approvals.drop(lambda _: True, why, by_daemon=True)
+        self._decisions = DecisionGate(self.org, self._pending, self._sign_off, self._transactions, withdrawals)
+        return self._decisions
 
     def _assemble_consent(self, clock: Clock, learner: ProcessLearner) -> tuple[Withdrawals, ConsentUpkeep]:
         async def evict(id_: Digest) -> None:

@@ -6,7 +6,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
-from node.app.daemon.consent.delivery import Withdrawals
+from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
@@ -16,17 +16,16 @@ from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
-from node.app.daemon.transactions import Transactions
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import withdrawal_of
+from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
-from node.engine.loop import Engine, SubmissionRefused
+from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt
 from node.engine.training import TrainingEngine
 from node.engine.transfer import TransferEngine
@@ -47,7 +46,6 @@ from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
 from node.programs.sandbox import sandbox_failure
 
-APPROVAL_WAIT_S = 60.0
 FOLLOW_QUEUE_MAX = 4_096
 
 
@@ -62,8 +60,7 @@ class Backend:
         org: OrgId,
         engine: Engine,
         store: Store,
-        transactions: Transactions,
-        withdrawals: Withdrawals,
+        gate: DecisionGate,
         approvals: Approvals,
         studies: StudyCalls,
         job_files: JobFiles,
@@ -77,8 +74,7 @@ class Backend:
         self._status = status
         self._engine = engine
         self._store = store
-        self._transactions = transactions
-        self._withdrawals = withdrawals
+        self._gate = gate
         self._approvals = approvals
         self.studies = studies
         self._queries = {**QUERIES, **studies.topics()}
@@ -182,22 +178,11 @@ class Backend:
 
         A call that takes consent back is in force at this member at once, and is submitted until the ledger has it.
         """
-        if (withdrawal := withdrawal_of(contract, method, payload)) is not None:
-            return await self._withdrawals.submit(withdrawal, wait_s)
-        return await self._transactions.submit(contract, method, payload, wait_s)
+        return await self._gate.submit(contract, method, payload, wait_s)
 
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Outcome]:
         """Sign and send transactions without waiting for a block. Raises `OperatorRefusal` if none can be signed."""
-        try:
-            results = await self._transactions.submitter.submit_many(calls)
-        except SubmissionRefused as refused:
-            raise OperatorRefusal(f"{refused} ({refused.code})") from refused
-        return [
-            Outcome(b"", False, 0, False, result.code, str(result))
-            if isinstance(result, SubmissionRefused)
-            else Outcome(result, False, 0, False, "", "")
-            for result in results
-        ]
+        return await self._gate.submit_many(calls)
 
     def card(self) -> bytes:
         """Return this organisation's latest card on the ledger, encoded; empty before admission."""
@@ -233,10 +218,13 @@ class Backend:
         """
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
-        if data_set:
-            prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
-        else:
-            prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+        try:
+            if data_set:
+                prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
+            else:
+                prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+        except AwaitsSecond as first:
+            return first.outcome
         method, payload = "approve", encode(prepared.approve)
         if job.aggregation.secure:
             try:
@@ -244,7 +232,7 @@ class Backend:
             except OSError as error:
                 raise OperatorRefusal(f"cannot store this member's key for the job: {error}") from error
             method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
-        outcome = await self.submit("training", method, payload, APPROVAL_WAIT_S)
+        outcome = await self._gate.submit_approved(job.id, "training", method, payload)
         return replace(outcome, notes=prepared.notes)
 
     async def recover(self) -> dict[str, Any]:

@@ -2,24 +2,28 @@
 
 import asyncio
 import shlex
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.decisions.calls import data_decision, titled
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
-from node.app.folder.approved_data import ApprovedRows, archive_selection, read_selection
+from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, changes_rows, commit_data, keep
 from node.app.folder.exclusions import zeroed_hints
 from node.app.folder.formats import raise_folder_format
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, StateReader
+from node.base.read_hints import ZEROED, as_options
 from node.base.types import Digest, OrgId
 from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
@@ -65,6 +69,7 @@ class Approvals:
         egress: EgressPolicy = NO_LIMITS,
         *,
         trains_on_dask: bool = False,
+        sign_off: SignOff | None = None,
     ) -> None:
         self._org = org
         self._folder = folder
@@ -76,6 +81,7 @@ class Approvals:
         self._entropy = entropy
         self._egress = egress
         self._programs = Programs(folder)
+        self._sign_off = sign_off or SignOff(folder, people=1)
         self._placement = (DASK_NOTE,) if trains_on_dask else ()
         self._attempts: set[Digest] = set()
         """The jobs whose data is being checked."""
@@ -104,7 +110,8 @@ class Approvals:
         hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
         async with self._attempt(job) as deleted:
             committed = await asyncio.to_thread(self._commit, job, path, data, hints)
-            statistics = await self._statistics(job, path, data, accept_range, hints, deleted)
+            sign_off = partial(self._require_people, job, path, committed, b"", accept_range, hints)
+            statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
                 raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
             committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
@@ -145,7 +152,9 @@ class Approvals:
                     zeroed = await asyncio.to_thread(zeroed_hints, self._vault(), data, path, job.privacy_unit)
                     hints = replace(hints, read_as=(*hints.read_as, *zeroed))
                     selection = replace(selection, read_as=hints.read_as)
-                statistics = await self._statistics(job, path, data, accept_range, hints, deleted)
+                grant = next((each.basis for each in used if each.basis), b"")
+                sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints)
+                statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
                 await self._mark_folder(hints)
                 await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
             finally:
@@ -172,6 +181,7 @@ class Approvals:
 
     def _require_not_approved(self, job: JobView) -> None:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
+        self._sign_off.require_not_proposer(job.id.hex())
         if any(approval.org == self._org for approval in job.approvals):
             raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
 
@@ -264,11 +274,42 @@ class Approvals:
             return commit_data(path, data, previous.salt)
         return commit_data(path, data, self._entropy.bytes(SALT_BYTES))
 
+    async def _require_people(
+        self,
+        job: JobView,
+        path: Path,
+        selection: FileCommitment | SelectedDataSet,
+        basis: bytes,
+        accept_range: Collection[str],
+        hints: Hints,
+        notes: Sequence[str],
+    ) -> None:
+        """Raises `AwaitsSecond`."""
+        read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
+        options = [as_options(read_as), *(shlex.quote(f"--accept-range={name}") for name in sorted(accept_range))]
+        arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
+        # Each attempt has a new salt, so its commitment cannot tell whether the rows are the same.
+        content = (await asyncio.to_thread(commit_data, path, "", b"")).commitment if self._sign_off.needs_two else b""
+        title = titled("job", job.id, job.name)
+        decision = data_decision("job", job.id, title, selection, basis, options, content, arguments)
+        self._sign_off.require(decision, notes)
+
     async def _statistics(
-        self, job: JobView, path: Path, name: str, accept_range: Collection[str], hints: Hints, deleted: Sequence[str]
+        self,
+        job: JobView,
+        path: Path,
+        name: str,
+        accept_range: Collection[str],
+        hints: Hints,
+        deleted: Sequence[str],
+        sign_off: Callable[[Sequence[str]], Awaitable[None]],
     ) -> Statistics:
+        """Check the data. A program reads it only after all approvals; otherwise the first approver sees problems."""
+        runs_program = JobSpec.lenient(job.terms.recipe).claims_program
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
+            if runs_program:
+                await sign_off(())
             algorithm = algorithm_of(job, self._learner)
             if JobSpec.lenient(job.terms.recipe).has_columns or hints.read_as:
                 statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
@@ -282,9 +323,10 @@ class Approvals:
         except LearnerError as error:
             raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        return replace(
-            statistics, notes=(*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
-        )
+        notes = (*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
+        if not runs_program:
+            await sign_off((*statistics.reading, *notes))
+        return replace(statistics, notes=notes)
 
     async def _mark_folder(self, hints: Hints) -> None:
         if changes_rows(hints.read_as):

@@ -16,7 +16,18 @@ from node.edge.storage.files import sync_folder
 from node.operator.actor import caller
 
 Kind = Literal[
-    "job", "study", "query", "allow-without", "grant", "authorization", "agreement", "key", "budget", "contract", "task"
+    "job",
+    "study",
+    "resume",
+    "query",
+    "allow-without",
+    "grant",
+    "authorization",
+    "agreement",
+    "key",
+    "budget",
+    "contract",
+    "task",
 ]
 SERVER: Final = ""
 """The person behind every command and every link without a name."""
@@ -44,7 +55,7 @@ class Decision(BaseModel, frozen=True):
     @property
     def trail_fields(self) -> dict[str, str | None]:
         """What identifies the decision in the audit trail. The options are omitted, because they may quote values."""
-        field = {"query": "job", "allow-without": "study"}.get(self.kind, self.kind)
+        field = {"query": "job", "allow-without": "study", "resume": "study"}.get(self.kind, self.kind)
         subject = self.subject if field in ("job", "study", "task") else None
         return {"what": self.title, field: subject, "data": dict(self.terms).get("data")}
 

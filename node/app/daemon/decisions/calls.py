@@ -1,9 +1,14 @@
 """Finds the decision that a contract call makes, and whether the ledger still waits for it."""
 
 import hashlib
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
-from node.app.folder.first_approvals import Decision, Kind
+from node.app.folder.approved_data import SelectedDataSet
+from node.app.folder.commitments import FileCommitment
+from node.app.folder.first_approvals import Decision, FirstApprovals, Kind
+from node.app.folder.withdrawals import Withdrawal
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
@@ -30,6 +35,27 @@ def decision_of(state: StateReader, contract: str, method: str, payload: bytes) 
     return Decision(kind=kind, subject=subject, title=title, terms=terms, content=content, arguments=arguments)
 
 
+def data_decision(
+    kind: Kind,
+    id_: Digest,
+    title: str,
+    selection: FileCommitment | SelectedDataSet,
+    basis: bytes,
+    options: Iterable[str],
+    content: bytes,
+    arguments: Mapping[str, Any],
+) -> Decision:
+    """The approval of a job or study. `content` is a digest of the rows, and `arguments` has the call's options."""
+    if isinstance(selection, FileCommitment):
+        data, source = [("data", selection.path)], {"data": selection.path}
+    else:
+        data, source = [("data", selection.data), ("version", str(selection.number))], {"data_set": selection.data}
+    grant = [("grant", basis.hex())] if basis else []
+    terms = (*data, *grant, ("options", " ".join(filter(None, options)) or "none"))
+    arguments = {**source, "basis": basis.hex(), **arguments}
+    return Decision(kind=kind, subject=id_.hex(), title=title, terms=terms, content=content.hex(), arguments=arguments)
+
+
 def titled(kind: str, id_: bytes, name: str) -> str:
     """Such as `study 5be1c0de (Heart disease)`."""
     return f"{kind} {id_.hex()[:8]}" + (name and f" ({name})")
@@ -45,15 +71,25 @@ def subject_of(call: Any) -> str:
     return " ".join(name for name in names if isinstance(name, str))
 
 
+def drop_taken_back(approvals: FirstApprovals, withdrawal: Withdrawal) -> None:
+    """Drop the first approvals that a refusal or withdrawal contradicts. A disk error must not stop that call."""
+    subject = subject_of(payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload))
+    with suppress(OSError):
+        approvals.drop(lambda first: first.decision.subject == subject, "it was refused or withdrawn")
+
+
 def is_open(state: StateReader, org: OrgId, decision: Decision) -> bool:
     """Whether a second approval could still take effect."""
     is_draft = decision.subject == decision.content
-    if is_draft or decision.kind not in ("job", "query", "study", "grant", "agreement"):
+    if is_draft or decision.kind not in ("job", "query", "study", "resume", "grant", "agreement"):
         return True
     id_, time_ms = Digest(bytes.fromhex(decision.subject)), head(state).time_ms
-    if decision.kind == "study":
+    if decision.kind in ("study", "resume"):
         study = studies.study(view(state, studies.CONTRACT), id_)
-        return study is not None and org in study.waiting_for and not study.is_expired(time_ms)
+        if study is None or study.is_expired(time_ms):
+            return False
+        is_proposed_or_active = study.state in (studies.StudyState.PROPOSED, studies.StudyState.ACTIVE)
+        return is_proposed_or_active if decision.kind == "resume" else org in study.waiting_for
     if decision.kind == "grant":
         request = access.store.request(view(state, access.NAME), id_)
         return request is not None and request.state is State.WAITING

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.app.daemon.consent.delivery import Withdrawals
-from node.app.daemon.decisions.calls import decision_of, is_open, subject_of
+from node.app.daemon.decisions.calls import decision_of, drop_taken_back, is_open
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
@@ -15,7 +15,6 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
-from node.ledger.audit import payload_of
 from node.operator import OperatorRefusal, Outcome
 from node.operator.actor import caller
 
@@ -82,9 +81,8 @@ class DecisionGate(Capability):
             except AwaitsSecond as first:
                 return first.outcome
             approvals.remove(decision)
-        elif withdrawal_of(contract, method, payload) is not None:
-            subject = subject_of(payload_of(contract, method, payload))
-            approvals.drop(lambda first: first.decision.subject == subject, "it was refused or withdrawn")
+        elif (withdrawal := withdrawal_of(contract, method, payload)) is not None:
+            drop_taken_back(approvals, withdrawal)
         return None
 
     def _is_open(self, decision: Decision) -> bool:

@@ -4,7 +4,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
@@ -13,6 +13,7 @@ from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.decisions.calls import data_decision, titled
 from node.app.daemon.studies.amendments import (
     accepted_versions,
     approved_versions,
@@ -39,8 +40,10 @@ from node.app.daemon.studies.versions import (
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.data_import import without_fingerprint
+from node.app.folder.first_approvals import Decision
 from node.app.folder.formats import raise_folder_format
 from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.errors import describe_errors
 from node.base.ports import Entropy, StateReader
@@ -117,13 +120,16 @@ class StudyApprovals:
         async with self._preparing(study):
             return (await self._review(study, await self._choose(study, options)))[0]
 
-    async def prepare(self, study: StudyView, options: StudyOptions) -> tuple[studies.Approve, tuple[str, ...]]:
-        """Store the selection, and return the transaction with the notes for the operator."""
+    async def prepare(
+        self, study: StudyView, options: StudyOptions, sign_off: SignOff
+    ) -> tuple[studies.Approve, tuple[str, ...]]:
+        """Store the selection, and return the transaction with the notes for the operator. Raises `AwaitsSecond`."""
         async with self._preparing(study):
             chosen = await self._choose(study, options)
             review, stored = await self._review(study, chosen)
             if review["problems"]:
                 raise OperatorRefusal("\n".join(review["problems"]))
+            sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             if chosen.choices.real or any(hint.startswith(_RECENT_HINTS) for hint in chosen.read_as):
                 await asyncio.to_thread(raise_folder_format, self._folder)
             await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
@@ -399,6 +405,13 @@ class StudyApprovals:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
+
+
+def _decision(study: StudyView, options: StudyOptions, chosen: _Chosen, stored: StudyChoices) -> Decision:
+    basis = next((used.basis for used in chosen.used if used.basis), b"")
+    title, texts = titled("study", study.id, study.terms.name), as_options(chosen.choices, chosen.read_as)
+    arguments = {**asdict(options), "basis": options.basis.hex()}
+    return data_decision("study", study.id, title, chosen.selection, basis, texts, stored.sha256, arguments)
 
 
 def _name_of(selection: FileCommitment | SelectedDataSet) -> str:

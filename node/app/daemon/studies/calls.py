@@ -1,10 +1,12 @@
 """The operator's calls and topics for studies and queries."""
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 
 from node.analytics.errors import AnalyticsError
+from node.app.daemon.decisions.calls import titled
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import resolve_id
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
@@ -14,6 +16,8 @@ from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
 from node.app.daemon.studies.resuming import Resumptions
+from node.app.folder.first_approvals import Decision
+from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
 from node.base.ports import Clock, StateReader
 from node.base.types import OrgId
@@ -41,8 +45,9 @@ class StudyCalls:
     data: StudyData
     agent: QueryAgent
     results: Results
-    submit: Callable[[str, str, bytes], Awaitable[Outcome]]
-    """Submits a transaction, and waits for its block."""
+    sign_off: SignOff
+    submit: Callable[[bytes, str, str, bytes], Awaitable[Outcome]]
+    """`DecisionGate.submit_approved`."""
 
     def topics(self) -> Mapping[str, Query]:
         """The topics whose documents depend on this member."""
@@ -55,20 +60,24 @@ class StudyCalls:
     async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
         try:
             if self.data.is_paused(found := self._study(study.hex())):
-                return await self.resumptions.run(found, options, is_final=False)
+                return await self.resumptions.run(found, options, None)
             return await self.approvals.review(found, options)
         finally:
             self.agent.wake()
 
     async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
+        found = self._study(study.hex())
+        self.sign_off.require_not_proposer(found.id.hex())
         try:
-            if self.data.is_paused(found := self._study(study.hex())):
-                review = await self.resumptions.run(found, options, is_final=True)
+            if self.data.is_paused(found):
+                review = await self.resumptions.run(found, options, self.sign_off)
                 return Outcome(b"", True, head(self.state).height, True, "", "", tuple(review["notes"]))
-            approve, notes = await self.approvals.prepare(found, options)
+            approve, notes = await self.approvals.prepare(found, options, self.sign_off)
+        except AwaitsSecond as first:
+            return first.outcome
         finally:
             self.agent.wake()
-        return replace(await self.submit(studies.CONTRACT, "approve", encode(approve)), notes=notes)
+        return replace(await self.submit(found.id, studies.CONTRACT, "approve", encode(approve)), notes=notes)
 
     async def approve_query(self, query: bytes) -> Outcome:
         study, job = self._query(query.hex())
@@ -78,11 +87,17 @@ class StudyCalls:
         if (why := await self.agent.why_refused(study, job)) is not None:
             cause = self.data.errors.get(study.id, why) if why == DATA_UNUSABLE else why
             raise OperatorRefusal(f"cannot approve the query: {cause}")
+        title = titled("query", job.id, f"{job.name} in {study.terms.name}")
+        asked = json.dumps(query_summary(study, job, self.org)["query"], ensure_ascii=False)
+        terms = (("asked by", job.proposer), ("query", asked))
         try:
+            self.sign_off.require(Decision(kind="query", subject=job.id.hex(), title=title, terms=terms))
             method, payload = await self.agent.approval(job)
+        except AwaitsSecond as first:
+            return first.outcome
         except OSError as error:
             raise OperatorRefusal(f"cannot store this member's key for the query: {error}") from error
-        return await self.submit(training.CONTRACT, method, payload)
+        return await self.submit(job.id, training.CONTRACT, method, payload)
 
     async def result(self, query: bytes) -> QueryResult:
         study, job = self._query(query.hex())

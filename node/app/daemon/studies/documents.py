@@ -14,6 +14,7 @@ from node.analytics.sums.vetoes import explain_veto
 from node.app.daemon.studies.checks import is_awaited, needs_person
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import Ending, JobState, JobView, awaited
 from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudySummary
@@ -58,6 +59,7 @@ def study_summary(study: StudyView, now_ms: int) -> StudySummary:
         "used": study.asked,
         "expires_ms": terms.expires_ms,
         "amends": None if terms.amends is None else terms.amends.hex(),
+        "about": texts_of(study.about),
         "superseded_by": None if study.successor is None else study.successor.hex(),
     }
 

@@ -10,12 +10,14 @@ from dataclasses import dataclass, field, replace
 
 from node.analytics.data.choices import NO_CHOICES, Choices
 from node.analytics.errors import AnalyticsError
+from node.app.daemon.decisions.calls import data_decision, titled
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import EXPOSURE
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, read_selection
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import sha256_of
 from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import StudyChoices, StudyRecords
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -41,15 +43,15 @@ class Resumptions:
     vault: Callable[[], Vault]
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def run(self, study: StudyView, options: StudyOptions, *, is_final: bool) -> StudyReview:
-        """Check the new version against a paused study and, if `is_final`, resume the study with it."""
+    async def run(self, study: StudyView, options: StudyOptions, sign_off: SignOff | None) -> StudyReview:
+        """Check the new version against a paused study and, with `sign_off`, resume it. Raises `AwaitsSecond`."""
         async with self.lock:
             try:
-                return await self._run(study, options, is_final=is_final)
+                return await self._run(study, options, sign_off)
             except (AnalyticsError, LearnerError, VaultError, OSError) as error:
                 raise OperatorRefusal(str(error)) from error
 
-    async def _run(self, study: StudyView, options: StudyOptions, *, is_final: bool) -> StudyReview:
+    async def _run(self, study: StudyView, options: StudyOptions, sign_off: SignOff | None) -> StudyReview:
         approval, name = study.approval_of(self.org), self.rows.retired_by(study.id)
         if approval is None or name is None:
             raise OperatorRefusal("the study is no longer paused")
@@ -69,9 +71,13 @@ class Resumptions:
             f"declare; to continue with it, run: lepton study amend {study.id.hex()[:8]}"
             for column in sorted({*loaded.incomplete} - {*approval.incomplete})
         ]
-        if is_final and problems:
-            raise OperatorRefusal("\n".join(problems))
-        if is_final:
+        if sign_off is not None:
+            if problems:
+                raise OperatorRefusal("\n".join(problems))
+            title = f"resuming {titled('study', study.id, study.terms.name)}"
+            decision = data_decision("resume", study.id, title, selection, b"", (), sha256, {})
+            sign_off.require(decision, (EXPOSURE, *notes, *loaded.notes))
+            sign_off.first_approvals.remove(decision)
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
             await asyncio.to_thread(AuditTrail(self.folder).require, "study-resumed", **fields)
             stored = replace(choices, notes=(*notes, *loaded.notes))
