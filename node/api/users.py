@@ -36,6 +36,8 @@ class ListedUser(TypedDict):
     """The ids of an analyst's jobs, and of the first versions of its studies."""
     link: Validity | None
     token: Validity | None
+    alias_of: str | None
+    """The user as whom this name of single sign-on acts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,7 @@ class Users:
                 "assigned": [*account.assigned],
                 "link": _validity(account.credentials.get("link")),
                 "token": _validity(account.credentials.get("token")),
+                "alias_of": account.alias_of,
             }
             for account in await run_in_thread(self._store.all)
         ]
@@ -137,6 +140,10 @@ class Users:
         """End assignments, also to what the analyst has proposed."""
         assignments = await self._find(studies, jobs, is_required=True)
         await run_in_thread(lambda: [self._store.unassign(name, *assignment) for assignment in assignments])
+
+    async def alias(self, sso_name: str, name: str) -> None:
+        """Let someone who uses single sign-on, such as `sso:00u1a2`, act under a user's name and assignments."""
+        await run_in_thread(lambda: self._store.alias(sso_name, name))
 
     async def remove(self, name: str) -> None:
         """Delete a user, with their link, sessions, token and assignments. The audit trail keeps their name."""

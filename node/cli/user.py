@@ -69,7 +69,7 @@ def list_users(context: typer.Context, json: Json = False) -> None:
         rows = [
             (
                 one["user"],
-                ", ".join(one["roles"]),
+                f"alias of {one['alias_of']}" if one["alias_of"] else ", ".join(one["roles"]),
                 _until(one["link"]),
                 _until(one["token"]),
                 " ".join(id_[:8] for id_ in one["assigned"]),
@@ -150,6 +150,23 @@ def revoke(
     kinds = call_member(context.obj, lambda member: member.users.revoke(name, link=link, token=token))
     text = f"Revoked the {' and the '.join(kinds)} of {name}." if kinds else f"{name} had nothing to revoke."
     _print_change(context, name, text, json=json)
+
+
+@commands.command()
+def alias(
+    context: typer.Context,
+    sso_name: Annotated[str, typer.Argument(help="The name that the dashboard shows after single sign-on.")],
+    name: Name,
+    json: Json = False,
+) -> None:
+    """Let someone who uses single sign-on act under a user's name and assignments.
+
+    Their roles in the dashboard still come from their groups. To undo it, remove the first name.
+
+    Example: lepton user alias sso:00u1a2 alice
+    """
+    call_member(context.obj, lambda member: member.users.alias(sso_name, name))
+    _print_change(context, sso_name, f"{sso_name} now signs in as {name}.", json=json)
 
 
 @commands.command()

@@ -79,13 +79,17 @@ class AccessLog:
         self._denials = Quota(USER_DENIALS_MAX, DENIALS_MAX, WINDOW_S, partial(self._more, "more-denied"))
         self._token_uses = Quota(1, TOKEN_USES_MAX, TOKEN_WINDOW_S)
 
-    async def signed_in(self, request: Request, user: User, method: str) -> None:
+    async def signed_in(self, request: Request, user: User, method: str, **fields: object) -> None:
         """Record a sign-in with a method such as `link` or `token`."""
         if method == "token" and not self._token_uses.admit(f"{self._client(request)} {user.name}"):
             return
         log.info("dashboard sign-in", user=user.name, read_only=user.read_only)
-        fields = {"method": method, "roles": user.roles, **self._addresses(request)}
+        fields |= {"method": method, "roles": user.roles, **self._addresses(request)}
         await asyncio.to_thread(self._trail.record, "signed-in", actor=actor_of(request, user), **fields)
+
+    async def signed_out(self, request: Request, user: User) -> None:
+        """Record the end of a session."""
+        await asyncio.to_thread(self._trail.record, "signed-out", actor=actor_of(request, user))
 
     async def failed(self, request: Request, method: str, **fields: object) -> int:
         """Record a failed sign-in. Returns 0, or beyond the limit, the seconds after which to retry."""

@@ -1,6 +1,6 @@
 """Authentication, authorization and security headers for the dashboard and the API.
 
-- Pages need a session cookie, which is set by a login link. The API needs a bearer token, and ignores cookies.
+- Pages need a session cookie, from a link or single sign-on. The API needs a bearer token, and ignores cookies.
 - Each route is an action in the table of `node.web.permissions`. One without a row is denied.
 - The `Host` header must be an IP address or a configured name. This prevents DNS rebinding.
 - State-changing requests with a cookie must have a same-origin `Origin` header. This prevents CSRF.
@@ -17,16 +17,17 @@ from urllib.parse import urlsplit
 from starlette.applications import Starlette
 from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
-from starlette.responses import HTMLResponse, Response
+from starlette.responses import Response
 from starlette.routing import Match
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from node.app.folder.audit_trail import TrailUnwritable
-from node.app.folder.login import VISIT_S, Login
+from node.app.folder.login import Login
 from node.operator.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
 from node.web.permissions import PUBLIC, Forbidden, require_role
 from node.web.sessions import Sessions, User, actor_of, is_api
+from node.web.sign_in import cookie_name, enter, retry_signed_in
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -36,10 +37,6 @@ HEADERS = {
     "Referrer-Policy": "same-origin",
     "X-Content-Type-Options": "nosniff",
 }
-LANDING = (
-    '<!doctype html><html lang="en"><title>Lepton</title><link rel="icon" href="/static/icon.svg">'
-    '<meta http-equiv="refresh" content="0;url=/">'
-)
 USER_REQUESTS_MAX = 32
 """Concurrent requests of one user who is not an admin, whose open streams could otherwise take every connection."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
@@ -57,8 +54,7 @@ class Guard:
         self._sessions = sessions
         self._access_log = access_log
         self._notice = notice
-        # Cookies are shared across ports, so each member on a host needs its own cookie name.
-        self._cookie = f"lepton-{urlsplit(login.address).port}"
+        self._cookie = cookie_name(login)
         self._open_requests: Counter[str] = Counter()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -170,7 +166,8 @@ class Guard:
 
     async def _ask_to_sign_in(self, request: Request) -> Response:
         if not is_api(request):
-            return self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
+            refusal = self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
+            return retry_signed_in(request, refusal)
         if not (token := _bearer_token(request)):
             return self._notice(request, 401, "Send an API token in the header Authorization: Bearer TOKEN.")
         text = "The token is invalid, expired or revoked. An admin can create a new one: lepton user renew NAME --token"
@@ -192,11 +189,7 @@ class Guard:
             text = "This login link is invalid or has expired. Run lepton web to get a new one."
             return await self._fail(request, "link", token, text)
         await self._access_log.signed_in(request, user, "link")
-        # No redirect: if the link was clicked on another site, the browser would withhold the SameSite cookie.
-        response = HTMLResponse(LANDING)
-        is_https = (self._login.url or "").startswith("https:")
-        response.set_cookie(self._cookie, cookie, max_age=VISIT_S, httponly=True, samesite="strict", secure=is_https)
-        return response
+        return enter(self._login, cookie)
 
 
 def _bearer_token(request: Request) -> str:

@@ -26,9 +26,8 @@ class Dashboard(Capability):
 
     def __init__(self, folder: Folder, settings: Settings, backend: OperatorBackend) -> None:
         self._folder = folder
-        self._settings = settings.web
+        self._settings = settings
         self._backend = backend
-        self._has_sso = settings.oidc is not None
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -36,19 +35,19 @@ class Dashboard(Capability):
         # Without a usable temporary directory there is nothing to clean up.
         with suppress(OSError):
             await asyncio.to_thread(remove_abandoned)
-        if not self._settings.enabled:
+        if not self._settings.web.enabled:
             return
-        if self._has_sso and find_spec("authlib") is None:
+        if self._settings.oidc is not None and find_spec("authlib") is None:
             log.error("single sign-on is unavailable", why=MISSING_EXTRA)
-        listen = self._settings.listen or ANY_PORT
+        listen = self._settings.web.listen or ANY_PORT
         try:
             with _listener(listen) as listener:
-                login = Login(_address(listener, listen), url=self._settings.url)
+                login = Login(_address(listener, listen), url=self._settings.web.url)
                 publish(self._folder, login)
                 await _wait_for_connection(listener)
                 # The import takes about 0.3 s, which must not block consensus.
                 server = await asyncio.to_thread(import_module, "node.web.server")
-                await server.serve(listener, self._folder, login, self._backend, self._settings.upload_bytes)
+                await server.serve(listener, self._folder, login, self._backend, self._settings)
         except OSError as error:
             log.warning("dashboard unavailable until the daemon restarts", listen=listen, why=str(error))
         finally:

@@ -43,7 +43,12 @@ class Rule:
     """Analysts may too, if they are assigned to what the argument of this name refers to."""
 
 
-PUBLIC: Final = frozenset(("static",))
+PUBLIC: Final = frozenset(
+    (
+        "static",
+        "sign-in",
+    )
+)
 """The routes that need no sign-in."""
 _ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
 QUERIES: Final = tuple(f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "glm", "km", "cox"))

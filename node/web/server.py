@@ -15,7 +15,7 @@ from starlette.staticfiles import StaticFiles
 from node.api import Member
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.login import Login
-from node.app.folder.settings import Folder, read_settings
+from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
@@ -25,8 +25,10 @@ from node.web.actions import Actions
 from node.web.api.calls import Calls
 from node.web.api.endpoints import Api
 from node.web.guard import Guard
+from node.web.oidc import Provider
 from node.web.pages import Pages, View
 from node.web.sessions import Sessions
+from node.web.sign_in import SignIn
 from node.web.sub_path import SubPath
 from node.web.uploads import Uploads
 
@@ -44,17 +46,25 @@ register_url_convertor("number", _Number())
 
 
 def application(
-    member: Member, org: str, folder: Path, login: Login, uploads: Uploads, calls: Calls, access_log: AccessLog
+    member: Member,
+    settings: Settings,
+    folder: Path,
+    login: Login,
+    uploads: Uploads,
+    calls: Calls,
+    access_log: AccessLog,
 ) -> Guard:
     """Build the dashboard's ASGI application."""
-    pages = Pages(member, org)
-    app = Starlette(routes=routes(pages, uploads, calls), exception_handlers=pages.exception_handlers)
+    pages, sessions = Pages(member, settings.org), Sessions(login, Users(Folder(folder)))
+    provider = None if settings.oidc is None else Provider(folder, settings.oidc, settings.network)
+    sign_in = SignIn(login, sessions, access_log, pages, provider).routes()
+    app = Starlette(routes=[*routes(pages, uploads, calls), *sign_in], exception_handlers=pages.exception_handlers)
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
-    return Guard(app, login, Sessions(login, Users(Folder(folder))), access_log, pages.notice)
+    return Guard(app, login, sessions, access_log, pages.notice)
 
 
 def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
-    """All routes. The name of each is its action in `node.web.permissions`."""
+    """The routes besides those of `SignIn`. The name of each is its action in `node.web.permissions`."""
 
     def page(path: str, view: View, action: str) -> Route:
         return Route(path, pages.endpoint(view), name=action)
@@ -93,16 +103,15 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
 
 
 async def serve(
-    listener: socket.socket, folder: Folder, login: Login, backend: OperatorBackend, upload_bytes_max: int
+    listener: socket.socket, folder: Folder, login: Login, backend: OperatorBackend, settings: Settings
 ) -> None:
     """Serve the dashboard until cancelled."""
-    uploads, access_log = Uploads(upload_bytes_max), AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
-    calls = Calls()
+    uploads, calls = Uploads(settings.web.upload_bytes), Calls()
+    access_log = AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
     try:
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
-            org = read_settings(folder.root).org
             config = uvicorn.Config(
-                SubPath(application(member, org, folder.root, login, uploads, calls, access_log), login.prefix),
+                SubPath(application(member, settings, folder.root, login, uploads, calls, access_log), login.prefix),
                 log_config=None,
                 log_level="critical",
                 access_log=False,

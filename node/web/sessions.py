@@ -1,6 +1,8 @@
-"""Exchanges login tokens for session cookies, and cookies and API tokens for users."""
+"""Exchanges login tokens and verified identities for session cookies, and cookies and API tokens for users."""
 
+import secrets
 from dataclasses import dataclass
+from time import time
 
 from starlette.requests import Request
 
@@ -8,7 +10,11 @@ from node.api.http_methods import PREFIX
 from node.app.folder.login import VISIT_S, Login
 from node.app.folder.users import OWNER, READ_ONLY_ROLES, Account, Role, Users
 from node.operator.actor import Actor
+from node.web.oidc import Identity
 from node.web.permissions import allows
+
+PERSON_SESSIONS_MAX = 32
+"""Of one person with single sign-on. A further one ends their oldest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,24 +41,58 @@ class User:
         return allows(self.roles, action, is_assigned=is_assigned)
 
 
+@dataclass(frozen=True, slots=True)
+class _SsoSession:
+    identity: Identity
+    name: str
+    """The identity's name, or that of the user whose alias it was at sign-in."""
+    roles: tuple[Role, ...]
+    expires_s: float
+
+
 class Sessions:
-    """Stateless sessions. A named user's cookie is bound to their link, so it ends when the link does."""
+    """A link's session is a signed cookie that is bound to the link. Those of single sign-on are kept in memory."""
 
     def __init__(self, login: Login, users: Users) -> None:
         self._login = login
         self._users = users
+        self._sso: dict[str, _SsoSession] = {}
+        self._signed_out: dict[str, float] = {}
+        """When each signed token of a closed session can be forgotten. A link yields at most one for each second."""
 
     def open(self, token: str) -> str | None:
         """The session cookie for a login token; None if the token is not valid."""
         if self._login.admits("link", token):
-            return self._login.token("visit", VISIT_S)
+            return self._visit("")
         if (account := self._users.holder("link", token)) is None:
             return None
-        return f"{self._login.token('visit', VISIT_S, account.credentials['link'].key_sha256)}~{account.name}"
+        return f"{self._visit(account.credentials['link'].key_sha256)}~{account.name}"
+
+    def open_sso(self, identity: Identity, roles: tuple[Role, ...], valid_s: int) -> str:
+        """The session cookie for a person whom the provider has vouched for."""
+        self._sso = {cookie: session for cookie, session in self._sso.items() if session.expires_s > time()}
+        own = [cookie for cookie, session in self._sso.items() if session.identity.name == identity.name]
+        if len(own) >= PERSON_SESSIONS_MAX:
+            del self._sso[own[0]]
+        cookie = secrets.token_urlsafe(32)
+        self._sso[cookie] = _SsoSession(identity, self._users.resolve(identity.name), roles, time() + valid_s)
+        return cookie
+
+    def close(self, cookie: str) -> Identity | None:
+        """End a valid session. Returns its identity if it came from single sign-on."""
+        if (session := self._sso.pop(cookie, None)) is not None:
+            return session.identity
+        self._signed_out = {token: until_s for token, until_s in self._signed_out.items() if until_s > time()}
+        self._signed_out[cookie.partition("~")[0]] = time() + VISIT_S
+        return None
 
     def user(self, cookie: str) -> User | None:
         """The user of a session; None if it is not valid."""
+        if (session := self._sso.get(cookie)) is not None:
+            return self._sso_user(session)
         token, is_named, name = cookie.partition("~")
+        if token in self._signed_out:
+            return None
         if not is_named:
             return User(OWNER, ("admin",)) if self._login.admits("visit", token) else None
         account = self._users.get(name)
@@ -69,6 +109,18 @@ class Sessions:
         """The existing user that an invalid link or token names. Other text may be a secret, and is never recorded."""
         account = self._users.named_by(token)
         return None if account is None else account.name
+
+    def _visit(self, subject: str) -> str:
+        # Tokens that expire in the same second are equal, and a new session must not repeat a closed one.
+        tokens = (self._login.token("visit", valid_s, subject) for valid_s in range(VISIT_S, 0, -1))
+        return next((token for token in tokens if token not in self._signed_out), "")
+
+    def _sso_user(self, session: _SsoSession) -> User | None:
+        """Roles come only from the provider. A new alias ends the session, so that nobody has two names at once."""
+        if session.expires_s <= time() or self._users.resolve(session.identity.name) != session.name:
+            return None
+        account = self._users.get(session.name)
+        return User(session.name, session.roles, frozenset(() if account is None else account.assigned))
 
 
 def user_of(request: Request) -> User | None:

@@ -68,10 +68,10 @@ async def served(**web):
 
 
 @asynccontextmanager
-async def dashboard(cluster, **web):
+async def dashboard(cluster, oidc=None, **web):
     """The same for the first member of a running cluster."""
     member = cluster["m1"]
-    settings = Settings(org="m1", listen=member.listen, web=Web(**web))
+    settings = Settings(org="m1", listen=member.listen, web=Web(**web), oidc=oidc)
     write_settings(member.folder.root, settings)
     operator = OperatorServer(member.up.backend, member.folder.root)
     await operator.start()

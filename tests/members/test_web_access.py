@@ -127,7 +127,7 @@ async def test_read_only_pages_have_no_forms_and_nothing_that_may_quote_data(mon
 
             assert code == 200, page
             assert ("Jane Doe" in full) == (page in ("/", "/resources", f"/jobs/{job}"))
-            assert not re.search('Jane Doe|method="post"|type="file"', text), page
+            assert not re.search('Jane Doe|method="post"(?! action="/sign-out")|type="file"', text), page
 
 
 async def test_a_cookie_cannot_be_turned_into_another_users():

@@ -346,6 +346,7 @@ class Settings(_Strict):
     approvals: ApprovalSettings = ApprovalSettings()
     web: Web = Web()
     oidc: Oidc | None = None
+    """Single sign-on. Without this table, people sign in with links."""
     notifications: Notifications = Notifications()
     sources: dict[Annotated[str, AfterValidator(_check_org)], DatabaseSource] = {}
     """Databases, by name. Commands read them each time, so changes need no restart."""

@@ -67,6 +67,8 @@ class Account(_Stored):
     assigned: tuple[str, ...] = ()
     """The ids of jobs, and of the first versions of studies."""
     credentials: dict[CredentialKind, Credential] = {}
+    alias_of: str | None = None
+    """The user as whom this name of single sign-on acts. Such a record holds nothing else."""
 
     @property
     def read_only(self) -> bool:
@@ -94,13 +96,18 @@ class Users:
 
     def get(self, name: str) -> Account | None:
         """The user with this name. A file that cannot be read grants nothing."""
-        if not _is_name(name):
+        if not is_name(name):
             return None
         try:
             account = _parse(self._path(name).read_bytes())
         except (OSError, ValueError):
             return None
         return account if account.name == name else None
+
+    def resolve(self, name: str) -> str:
+        """The user whose alias this name is, or else the name itself."""
+        account = self.get(name)
+        return name if account is None else account.alias_of or name
 
     def named_by(self, secret: str) -> Account | None:
         """The user that a link or a token names, whether or not it is valid."""
@@ -184,17 +191,30 @@ class Users:
             new = old.model_copy(update={"assigned": tuple(other for other in old.assigned if other != id_)})
             self._restrict("user-unassigned", new, **{subject: id_})
 
+    def alias(self, sso_name: str, name: str) -> None:
+        """Let a name of single sign-on act as a user, who gets its assignments. Its own token ends."""
+        if not sso_name.startswith(SSO_PREFIX) or name.startswith(SSO_PREFIX):
+            raise SettingsError(f"give a name that begins with {SSO_PREFIX} and then a user whose name does not")
+        with self._locked():
+            user, old = self._existing(name), self.get(sso_name) or _new_account(sso_name)
+            assigned = tuple(dict.fromkeys((*user.assigned, *old.assigned)))
+            self._grant("alias-added", user.model_copy(update={"assigned": assigned}), identity=sso_name)
+            self._write(Account(name=sso_name, alias_of=name))
+
     def remove(self, name: str) -> None:
-        """Delete a user with their link, token and assignments."""
+        """Delete a user with their link, token, assignments and aliases."""
         with self._locked():
             if name not in self._names():
                 raise _unknown(name)
-            self._path(name).unlink()
+            for removed in (*(account.name for account in self.all() if account.alias_of == name), name):
+                self._path(removed).unlink()
             sync_folder(self._directory)
             self._trail.record("user-removed", actor=caller(), user=name)
 
     def _grant(self, event: str, account: Account, **fields: Any) -> None:
         """Rights are only granted on the record."""
+        if account.alias_of is not None:
+            raise SettingsError(f"{account.name} is an alias of {account.alias_of}; use that name instead")
         self._trail.require(event, actor=caller(), user=account.name, **fields)
         self._write(account)
 
@@ -215,7 +235,7 @@ class Users:
         return account
 
     def _names(self) -> list[str]:
-        return sorted(filter(_is_name, (unquote(path.stem) for path in self._directory.glob("*.json"))))
+        return sorted(filter(is_name, (unquote(path.stem) for path in self._directory.glob("*.json"))))
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -238,7 +258,8 @@ def parse_roles(names: Iterable[str]) -> tuple[Role, ...]:
     return tuple(role for role in ROLES if role in given)
 
 
-def _is_name(name: str) -> bool:
+def is_name(name: str) -> bool:
+    """Whether a user can have this name."""
     if name.startswith(SSO_PREFIX):
         return name.isprintable() and len(SSO_PREFIX) < len(_encode(name)) <= _ENCODED_NAME_MAX
     return _NAME.fullmatch(name) is not None
@@ -250,7 +271,7 @@ def _encode(name: str) -> str:
 
 
 def _new_account(name: str) -> Account:
-    if not _is_name(name):
+    if not is_name(name):
         raise SettingsError(
             f"invalid user name {name!r}: use 1 to 63 characters of a-z, 0-9, '.', '_', '@' and '-'; begin with a "
             "letter or digit"

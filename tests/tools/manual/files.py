@@ -7,6 +7,7 @@ from pydantic import BaseModel
 from node.analytics.spec import plan
 from node.api import resources
 from node.app.folder import settings
+from node.app.folder.oidc_settings import Oidc
 from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.authoring.files.rules import rulesfile
@@ -24,7 +25,12 @@ NODE_TABLES = {
     if isinstance(field.default, BaseModel)
 }
 PAGES: Mapping[str, Sections] = {
-    "node-toml.md": {"node.toml": settings.Settings, **NODE_TABLES, "`[sources.NAME]`": settings.DatabaseSource},
+    "node-toml.md": {
+        "node.toml": settings.Settings,
+        **NODE_TABLES,
+        "`[oidc]`": Oidc,
+        "`[sources.NAME]`": settings.DatabaseSource,
+    },
     "job-file.md": {
         "Job file": jobfile.JobFile,
         "`[aggregation]`": protection_tables.AggregationTable,
