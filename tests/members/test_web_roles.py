@@ -1,0 +1,192 @@
+"""Roles and assignments, with a client that ignores what the pages offer."""
+
+import asyncio
+import re
+from http.client import HTTPConnection
+
+from node.api import Member
+from node.api.http_methods import METHODS
+from node.app.folder.users import ROLES, Users
+from node.web import actions, pages, permissions, server
+from tests.members.test_web import dashboard, served
+from tests.members.test_web_access import PAGES, proposed, raw, signed_in
+from tests.members.test_web_studies import confirmed, write_genesis
+from tests.tools.sharing import add_rows
+from tests.tools.study_cluster import study_cluster
+
+FORMS = {
+    "viewer": "",
+    "auditor": "",
+    "analyst": "studies.propose",
+    "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
+    "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw",
+}
+"""What each role may submit without an assignment, written down independently of the table."""
+
+
+async def upload(browser, name, content):
+    def send():
+        connection = HTTPConnection(browser.address, timeout=20)
+        cookies = "; ".join(map("=".join, browser.cookies.items()))
+        connection.request(
+            "POST", f"/uploads/{name}", content, {"Cookie": cookies, "Origin": f"http://{browser.address}"}
+        )
+        token = connection.getresponse().read().decode()
+        connection.close()
+        return token
+
+    return await asyncio.to_thread(send)
+
+
+async def test_every_route_form_and_api_method_has_a_row(monkeypatch):
+    build, built = server.application, []
+    monkeypatch.setattr(server, "application", lambda *arguments: built.append(build(*arguments)) or built[0])
+    async with served():
+        names = {route.name for route in built[0]._app.routes}
+
+    listed = [action for _, row in permissions._ROWS for action in row]
+    assert {*names, *actions.ACTIONS, *METHODS} - {*listed, *permissions.PUBLIC} == set()
+    assert len(listed) == len(set(listed))
+    assert not permissions.allows(ROLES, "an.action.without.a.row", is_assigned=True)
+
+
+async def test_each_role_can_submit_only_its_forms():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, _):
+        study, query, job = (await net.start()).hex(), (await net.ask()).hex(), await proposed(m1)
+        # No method takes all of these, so nothing changes.
+        fields = {"study": study, "query": query, "job": job, "model": job}
+
+        for role, expected in FORMS.items():
+            browser = await signed_in(m1, login, role, roles=[role])
+            statuses = {action: (await browser.open(f"/do/{action}", fields))[0] for action in actions.ACTIONS}
+
+            permitted = {action for action, status in statuses.items() if status != 403}
+            assert {action for action in permitted if not action.startswith("approvals.")} == set(expected.split())
+            assert bool(permitted) == bool(expected)
+            assert set(statuses.values()) <= {403, 422}
+            for path in (f"/jobs/{job}/log.txt", f"/jobs/{job}/models/0", f"/queries/{query}/result.csv"):
+                assert (await browser.open(path))[0] == 403, (role, path)
+            assert (await browser.open("/uploads/rows.csv", {"a": 1}))[0] == (200 if role == "analyst" else 403)
+
+
+async def test_pages_show_each_role_only_its_forms_and_content(monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 60)
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, owner):
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        (m1.folder.root / "rows.csv").rename(m1.folder.root / "data" / "oncology.csv")
+        active = (await net.propose()).hex()
+        await net.approve("m1", "data/oncology.csv")
+        study, job, status = (await net.propose(name="b")).hex(), await proposed(m1), m1.up.backend.status
+        private = {"worked_on": job, "trouble": "row 3: Jane", "notes": ["category Doe"]}
+        private["warnings"] = [f"cannot read {m1.folder.root}/keys/data.key: restore it"]
+        monkeypatch.setattr(m1.up.backend, "status", lambda: status() | private)
+        paths = (*PAGES, f"/jobs/{job}", f"/studies/{study}", f"/studies/{active}")
+        secrets = ("Jane", "Doe", "oncology", str(m1.folder.root), 'name="data@"', "allow_without_me")
+
+        # Each user asks while the pages of the one before are in the cache.
+        text = "".join([(await owner.open(path))[2] for path in paths])
+        assert all(secret in text for secret in secrets[:-1])
+        for role in ("approver", "analyst", "viewer"):
+            browser = await signed_in(m1, login, role, roles=[role])
+            replies = [await browser.open(path) for path in paths]
+            text = "".join(page for _, _, page in replies)
+
+            assert {code for code, _, _ in replies} == {200}
+            # An approver sees notes, and which files are in use.
+            assert [one for one in secrets if one in text] == (["Doe", "oncology"] if role == "approver" else []), role
+            assert set(re.findall(r'action="/do/([\w.]+)"', text)) <= set(FORMS[role].split())
+            assert ("/do/studies.refuse" in text) == (role == "approver")
+
+
+async def test_an_approver_chooses_only_among_registered_data_sets(tmp_path):
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, _):
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        rows = (m1.folder.root / "rows.csv").rename(m1.folder.root / "data" / "rows.csv")
+        await add_rows(net.cluster, "m1/registered", rows.read_text(), tmp_path)
+        study = (await net.propose()).hex()
+        both = await signed_in(m1, login, "carol", roles=["approver", "analyst"])
+        fields = {"study": study, "data_set": "m1/registered"}
+
+        for refused in (
+            {"study": study, "data": "data/rows.csv"},
+            {"study": study, "data[]": "data/rows.csv"},
+            {"study": study, "data@": await upload(both, "rows.csv", rows.read_bytes())},
+            {"study": study, "data_set": "unregistered"},
+            {"study": study, "data_set": "registered/../../data/rows.csv"},
+            {**fields, "allow_without_me": "yes"},
+        ):
+            assert (await both.open("/do/studies.approve", refused))[0] == 403, refused
+        assert (await both.open("/do/studies.propose", {"file": str(m1.folder.settings)}))[0] == 403
+        assert "no job begins" in (await both.open("/do/programs.allow", {"which": str(rows.parent)}))[2]
+        await confirmed(both, "studies.approve", fields)
+
+        assert net.read("m1", "study", study=study)["sites"]["m1"]["data_sets"] == ["m1/registered"]
+
+
+async def test_an_analyst_gets_results_only_of_its_own_studies_in_all_their_versions():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, _), Member(m1.folder.root) as admin:
+        write_genesis(net.cluster)
+        ann, ben = [await signed_in(m1, login, name, roles=["analyst"]) for name in ("ann", "ben")]
+        first = await net.start()
+        early = await net.ask()
+        await net.ended(early)
+        second = await net.start(amends=first, quota=50)
+        late = await net.ask()
+        await net.ended(late)
+
+        async def sees(browser):
+            downloads = [(await browser.open(f"/queries/{id_.hex()}/result.csv"))[0] for id_ in (early, late)]
+            return [*downloads, "Rows used" in (await browser.open(f"/queries/{late.hex()}"))[2]]
+
+        await admin.users.assign("ann", studies=[second.hex()[:8]])
+        assert [await sees(ann), await sees(ben)] == [[200, 200, True], [403, 403, False]]
+        await admin.users.unassign("ann", studies=[first.hex()])
+        assert await sees(ann) == [403, 403, False]
+
+
+async def test_an_analyst_is_assigned_to_its_proposal_which_still_needs_an_approver():
+    async with study_cluster(1, analyst=False) as net, dashboard(net.cluster) as (m1, login, _):
+        ann = await signed_in(m1, login, "ann", roles=["analyst"])
+        async with Member(m1.folder.root) as admin:
+            text = await admin.studies.file((await net.propose()).hex())
+
+        _, _, error = await ann.open("/do/studies.propose", {"file@": await upload(ann, "bad.toml", b"{")})
+        _, headers, _ = await ann.open(
+            "/do/studies.propose", {"file@": await upload(ann, "s.toml", text), "_back": "/{id}"}
+        )
+
+        study = headers["Location"][1:]
+        assert ">bad.toml is not valid TOML" in error
+        assert Users(m1.folder).get("ann").assigned == (study,)
+        assert net.read("m1", "study", study=study)["awaited"] == ["m1"]
+        assert (await ann.open("/do/studies.approve", {"study": study}))[0] == 403
+        assert (await ann.open("/do/jobs.propose", {"file@": await upload(ann, "job.toml", b"")}))[0] == 403
+
+
+async def test_an_analyst_acts_only_on_its_own_jobs():
+    async with served() as (m1, login, _), Member(m1.folder.root) as admin:
+        job, ann = await proposed(m1), await signed_in(m1, login, "ann", roles=["analyst"])
+        status, _, text = await ann.open("/do/jobs.withdraw", {"job": job})
+        assert (status, f"lepton user assign ann --job {job[:8]}" in text) == (403, True)
+        assert "/do/jobs.withdraw" not in (await ann.open(f"/jobs/{job}"))[2]
+
+        await admin.users.assign("ann", jobs=[job[:8]])
+
+        assert "/do/jobs.withdraw" in (await ann.open(f"/jobs/{job}"))[2]
+        assert (await ann.open(f"/jobs/{job}/models/0"))[0] == 404
+        assert (await ann.open("/do/jobs.withdraw", {"job": job[:8]}))[0] in (200, 303)
+        assert (await admin.jobs.get(job))["state"] == "withdrawn"
+
+
+async def test_losing_a_role_ends_open_streams_and_applies_to_the_session(monkeypatch):
+    monkeypatch.setattr(pages, "FRESH_S", 0.02)
+    async with served() as (m1, login, _):
+        bob = await signed_in(m1, login, "bob", roles=["admin"])
+
+        async with raw(bob, "GET /jobs?live") as (_, stream):
+            await stream.readuntil(b"No jobs yet")
+            Users(m1.folder).set_roles("bob", ["auditor"])
+            job = await proposed(m1)
+            assert b"heart" not in await stream.read()
+
+        assert [(await bob.open(*request))[0] for request in (["/"], ["/do/jobs.withdraw", {"job": job}])] == [200, 403]
