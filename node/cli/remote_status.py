@@ -40,7 +40,7 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
     ]
     if not {"member.waiting", "data.choices"} <= set(user["methods"]):
         return rows
-    waiting = await client.waiting()
+    waiting: Any = await client.waiting()
     for kind, entries in (("study", waiting["studies"]), ("job", waiting["jobs"])):
         rows += [(kind, f"{one['name']} waits for you: lepton {kind} show {one['id'][:8]}") for one in entries]
     for query in waiting["queries"]:

@@ -9,7 +9,7 @@ from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.open_studies import awaiting_approval
 from node.app.jobs.progress import pooled_losses
 from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
-from node.cli.daemon import call_daemon
+from node.cli.daemon import call_daemon, remote_status
 from node.cli.jobstatus import NOT_AN_OUTAGE
 from node.common.units import counted
 from node.operator import DaemonRefused, OperatorClient
@@ -26,6 +26,9 @@ def status(context: typer.Context, json: Json = False) -> None:
 
     Example: lepton status --json
     """
+    if context.obj.remote:
+        remote_status().show_status(context.obj, as_json=json)
+        return
     if json:
         print_json(call_daemon(context.obj, lambda client: client.status()))
         return

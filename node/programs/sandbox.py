@@ -94,7 +94,8 @@ def confine(
     """
     if (failure := sandbox_failure()) is not None:
         raise SandboxError(
-            f"This member can run only built-in programs: {failure.reason}. To run others, {failure.fix}, {FALLBACK}."
+            f"This member can run only built-in programs: {failure.reason}. To run others, {failure.fix}, {FALLBACK}. "
+            "A command that has no member's folder takes LEPTON_UNCONFINED=1 instead."
         )
     sandboxed = SandboxCommand()
     options = [*_isolation_options(gpus, shared_memory_bytes), "--dir", DATA, "--dir", FILES]

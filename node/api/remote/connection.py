@@ -195,7 +195,7 @@ class Connection:
             )
         if code in (502, 503, 504):
             return DaemonUnreachable(f"{reply}: its proxy cannot reach Lepton. Try again, or tell its admin")
-        if code == httpx2.codes.REQUEST_ENTITY_TOO_LARGE:
+        if code == httpx2.codes.CONTENT_TOO_LARGE:
             return RemoteError(f"{reply}: the upload is too large for its proxy. Ask an admin to raise the limit")
         return RemoteError(
             f"{reply}, but not as Lepton's API does. Check the address, including its path. The reply may be from a "

@@ -30,7 +30,7 @@ from node.operator import Outcome
 from node.programs.extra_files import digest_of
 
 WATCH_INTERVAL_S: Final = 1.0
-_UNSEEN_WORK: Final = {"worked_on": None, "failing_jobs": {}}
+_UNSEEN_WORK: Final[dict[str, Any]] = {"worked_on": None, "failing_jobs": {}}
 """The status of the member's own training stays on the server, because its errors and notes may quote rows."""
 
 

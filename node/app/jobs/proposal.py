@@ -136,9 +136,12 @@ def _read_start(path: Path) -> bytes:
         raise UploadRefused(f"the initial parameters exceed the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB")
     file = path.read_bytes()
     try:
-        _, parameters = open_start(file, start_of(file))
+        shapes, parameters = open_start(file, start_of(file))
     except (ValueError, OverflowError) as error:
         raise UploadRefused("the initial parameters are empty, too many, or have an invalid header") from error
+    sizes = [-1 if min(shape, default=0) < 0 else math.prod(shape) for _, shape in shapes]
+    if min(sizes, default=0) < 0 or 4 * sum(sizes) != len(parameters):
+        raise UploadRefused("the initial parameters are truncated, or don't have the shapes in their header")
     if is_model(file) or not np.isfinite(np.frombuffer(parameters, "<f4")).all():
         raise UploadRefused("the initial parameters must be finite, and not a trained model's file")
     return file

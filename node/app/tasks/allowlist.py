@@ -202,6 +202,8 @@ def local_learner(
     )
     options: dict[str, Any] = {"output": output, "outputs_of": lambda _job: written}
     if settings is None:
+        # A laptop may have no sandbox, and has no node.toml in which to accept that.
+        options["unconfined"] = os.environ.get("LEPTON_UNCONFINED") == "1"
         return ProcessLearner(OrgId("here"), files=ExtraFiles([extra_files_dir or Path.cwd()]), **options)
     files = extra_files_of(folder, settings, extra_files_dir)
     return _learner(folder, settings, files, isolates_jobs=False, **options)
