@@ -106,6 +106,8 @@ class Users:
         valid_s, assignments = _seconds(days), await self._find(studies, jobs)
         if assignments and "analyst" not in users.parse_roles(roles):
             raise InvalidArgument("only analysts are assigned to studies and jobs; add --role analyst")
+        if link and name.startswith(users.SSO_PREFIX):
+            raise InvalidArgument(f"{name} uses single sign-on, and gets no link; omit --link")
         login = await self._login(name) if link or not (token or name.startswith(users.SSO_PREFIX)) else None
         await run_in_thread(lambda: self._store.add(name, roles))
         await run_in_thread(lambda: [self._store.assign(name, *assignment) for assignment in assignments])

@@ -193,7 +193,8 @@ async def _default(request: Request, action: str, subject: Subject) -> str:
     if subject != "study":
         raise InvalidArgument(f"specify the {subject}")
     member, user = request.app.state.member, request.state.user
-    own = [study for study in await member.studies.list() if await is_assigned(request, "study", study["id"])]
+    listed = await member.studies.list()
+    own = [study for study in listed if await first_version(study, member.studies.get) in user.studies]
     if not own:
         raise Forbidden(
             f"You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user.name} "

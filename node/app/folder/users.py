@@ -27,7 +27,7 @@ from node.edge.storage.files import make_private_folder, sync_folder
 from node.operator.actor import caller
 
 Role = Literal["viewer", "auditor", "analyst", "approver", "admin"]
-"""A `viewer` has the rights of a read-only link, which all other roles include."""
+"""A `viewer` has the rights of a read-only link."""
 ROLES: Final[tuple[Role, ...]] = get_args(Role)
 READ_ONLY_ROLES: Final = frozenset(("viewer", "auditor"))
 CredentialKind = Literal["link", "token"]
