@@ -109,10 +109,10 @@ class Audit:
 
     async def export(
         self, file: Path | str, *, data: str = "", person: str = "", org: str = "", since: str = "", until: str = ""
-    ) -> None:
+    ) -> list[str]:
         """Write all entries that match the filters of `trail` to a private CSV file.
 
-        Warnings about the trail itself are the first rows, and also go to `say`.
+        Returns the warnings about the trail itself, which are also the first rows of the file.
         """
         wanted = self._filter(data, person, org, since, until)
 
@@ -123,9 +123,10 @@ class Audit:
                 out.writelines(as_csv(chain(({**entry_of(row), "time": ""} for row in rows), map(entry_of, records))))
             return warnings
 
-        for warning in await run_in_thread(write):
-            self._session.say(warning)
-        await self._session.record("audit-trail-exported", filters=[data, person, org, since, until])
+        warnings = await run_in_thread(write)
+        filters = {"data": data, "person": person, "org": org, "since": since, "until": until}
+        await self._session.record("audit-trail-exported", filters={key: text for key, text in filters.items() if text})
+        return warnings
 
     async def approved_uses(self) -> list[ApprovedUse]:
         """List the recent studies and jobs that this member approved, with their data. This names no person."""

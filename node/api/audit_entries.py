@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any, Final, TypedDict
 
+from node.api.study_text import query_text
 from node.app.admin.audit_report import Record
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.data_links import IMPORT_FOLDER
@@ -121,6 +123,8 @@ class Filter:
 def entry_of(record: Record) -> AuditEntry:
     """The record in words."""
     fields = record.fields
+    if "question" in fields:
+        fields = {**fields, "question": _question(str(fields["question"]))}
     ids = [f"{kind} {str(fields[kind])[:8]}" for kind in _SUBJECTS if fields.get(kind)]
     subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
     details = (
@@ -177,6 +181,15 @@ def _is_named(name: str, text: str, own: str) -> bool:
 def _data_of(record: Record) -> list[str]:
     data = record.fields.get("data") or []
     return [str(name) for name in (data if isinstance(data, list) else [data])]
+
+
+@lru_cache(maxsize=1024)
+def _question(text: str) -> str:
+    """A very long query was cut, and stays as it is."""
+    try:
+        return query_text(json.loads(text))
+    except ValueError:
+        return text
 
 
 def _text(value: object) -> str:

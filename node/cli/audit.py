@@ -64,7 +64,10 @@ def audit(
     if out is not None and is_trail_only:
         raise CommandError("--out exports the ledger's report, so it cannot have --person, --trail, --csv or --verify")
     if csv is not None:
-        call_member(context.obj, lambda member: member.audit.export(csv, person=person or "", **subject))
+        for warning in call_member(
+            context.obj, lambda member: member.audit.export(csv, person=person or "", **subject)
+        ):
+            print_note(warning)
         (print_note if json else print_text)(f"Exported to {csv}. Times are in UTC. It names people: keep it private.")
         if not (json or verify):
             return

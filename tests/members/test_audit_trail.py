@@ -56,8 +56,8 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         async with client(owner) as member, client(asker) as analyst:
             with acting_as(ANN):
                 await bench.cluster.until_height((await member.studies.approve(study, "rows.csv")).height)
+            await analyst.stats.count()
             with acting_as(BOB):
-                await analyst.stats.count()
                 await analyst.stats.glm("disease ~ age", family="binomial")
 
         approval, *uses = await entries(owner, data="rows.csv")
@@ -65,8 +65,8 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         assert (approval["person"], approval["outcome"], approval["fields"]["sha256"]) == ("annika", "accepted", sha256)
         assert [(use["org"], use["approved_by"], use["source"]) for use in uses] == [("m1", ["annika"], "trail")] * 2
         assert "disease ~ age" in uses[1]["details"]
-        assert [use["person"] for use in await entries(asker, "query-answered")] == ["bobby", "bobby"]
-        assert recorded(asker)["result-read"] == 2
+        assert [use["person"] for use in await entries(asker, "query-answered")] == [unix_user().name, "bobby"]
+        assert recorded(asker)["result-read"] == 1
         assert "annika" in await audit(owner, "--data", "rows.csv")
         await audit(owner, "--org", "m2", "--out", str(tmp_path / "audit.json"))
         assert "annika" not in (tmp_path / "audit.json").read_text() + await audit(owner, "--org", "m2", "--json")
@@ -105,7 +105,8 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
             await (asker.tasks.run(task) if person is ANN else fetched(cluster["m1"], "m2/rows"))
         await cluster.until(lambda: recorded(owner).keys() >= {"used-by-task", "fetched-by-another-member"}, 60)
         await member.data.extract("rows", tmp_path / "plain")
-        await member.data.remove("rows")
+        with pytest.warns(UserWarning, match="m1 can go on using"):
+            await member.data.remove("rows")
 
         found = {entry["event"]: entry for entry in await entries(owner, data="rows")}
         assert (found["used-by-task"]["approved_by"], found["used-by-task"]["org"]) == (["annika"], "m1")

@@ -4,8 +4,10 @@ The daemon records these facts as they happen. A report derives the same ones fo
 the recorded ones by their field `ref`. A use's field `basis` has the ids of the approvals or grants that permitted it.
 """
 
+import json
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from node.analytics.errors import AnalyticsError
@@ -142,7 +144,8 @@ class Facts:
             if isinstance(selection, SelectedDataSet):
                 fields |= {"data": selection.data, "version": selection.number}
             elif selection is not None:
-                fields["data"] = selection.path
+                path, root = Path(selection.path), self.folder.root.resolve()
+                fields["data"] = str(path.relative_to(root) if path.is_relative_to(root) else path)
         for used in approval.used[:1]:
             fields |= {"data": used.data, "version": used.version}
         return fields
@@ -204,14 +207,12 @@ class Facts:
 
 
 def _question(recipe: bytes) -> str:
-    """A query as the ledger has it, such as `glm (formula: y ~ age)`."""
+    """A query's fields as JSON, as the ledger has them."""
     try:
         query = decode_recipe(recipe)
     except AnalyticsError:
-        return "invalid"
-    options = query.model_dump(mode="json", exclude_defaults=True, exclude={"kind"})
-    text = "; ".join(f"{name}: {value}" for name, value in options.items())
-    return f"{query.kind} ({text})" if text else query.kind
+        return "null"
+    return json.dumps({"kind": query.kind, **query.model_dump(mode="json", exclude_defaults=True)})
 
 
 def _motion(motion: Any) -> Fields:
