@@ -3,6 +3,7 @@
 import builtins
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal, TypedDict
 
 from node.api.errors import InvalidArgument
@@ -110,7 +111,8 @@ class Users:
             raise InvalidArgument(f"{name} uses single sign-on, and gets no link; omit --link")
         login = await self._login(name) if link or not (token or name.startswith(users.SSO_PREFIX)) else None
         await run_in_thread(lambda: self._store.add(name, roles))
-        await run_in_thread(lambda: [self._store.assign(name, *assignment) for assignment in assignments])
+        for assignment in assignments:
+            await run_in_thread(partial(self._store.assign, name, *assignment))
         return await run_in_thread(lambda: self._issue(name, login, token, valid_s))
 
     async def renew(self, name: str, *, link: bool = False, token: bool = False, days: int = DAYS) -> Issued:
@@ -135,13 +137,13 @@ class Users:
         # The identity provider decides the roles of those who use single sign-on.
         if not name.startswith(users.SSO_PREFIX) and (account is None or "analyst" not in account.roles):
             raise InvalidArgument(f"this member has no analyst {name!r}; to list the users' roles: lepton user list")
-        assignments = await self._find(studies, jobs, is_required=True)
-        await run_in_thread(lambda: [self._store.assign(name, *assignment) for assignment in assignments])
+        for assignment in await self._find(studies, jobs, is_required=True):
+            await run_in_thread(partial(self._store.assign, name, *assignment))
 
     async def unassign(self, name: str, *, studies: Sequence[str] = (), jobs: Sequence[str] = ()) -> None:
         """End assignments, also to what the analyst has proposed."""
-        assignments = await self._find(studies, jobs, is_required=True)
-        await run_in_thread(lambda: [self._store.unassign(name, *assignment) for assignment in assignments])
+        for assignment in await self._find(studies, jobs, is_required=True):
+            await run_in_thread(partial(self._store.unassign, name, *assignment))
 
     async def alias(self, sso_name: str, name: str) -> None:
         """Let someone who uses single sign-on, such as `sso:00u1a2`, act under a user's name and assignments."""
@@ -190,4 +192,6 @@ def _seconds(days: int) -> int:
 
 
 def _validity(credential: users.Credential | None) -> Validity | None:
-    return credential and {"expires": iso(credential.expires_s * 1000), "expired": credential.is_expired}
+    if credential is None:
+        return None
+    return {"expires": iso(credential.expires_s * 1000), "expired": credential.is_expired}
