@@ -29,6 +29,7 @@ from node.tables import TableSource, file_source, parse_read_as, plain
 from node.tables.checkboxes import ticks
 from node.tables.matcher import Matcher, cell_texts
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.typed import as_text
 
 PROPOSAL_S_MAX = 60.0
 
@@ -65,7 +66,7 @@ def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> 
     pooled = io.BytesIO()
     try:
         tables = [_spelled_alike(read_table(share.train), scenario.spec.recipe) for share in shares]
-        parquet.write_table(pa.concat_tables(tables, promote_options="permissive"), pooled)
+        parquet.write_table(pa.concat_tables(_typed_alike(tables), promote_options="permissive"), pooled)
     except pa.ArrowException as error:
         raise ClusterError(f"the members' tables cannot be combined: {error}") from error
     content = pooled.getvalue()
@@ -82,6 +83,20 @@ def _draft(scenario: Scenario, shares: Sequence[Share], orgs: Sequence[str]) -> 
     codes += _suspects(source, amend(draft.plan, missing=codes), read_as)
     study = new_study(scenario.title, draft, orgs, orgs[:ANALYSTS_MAX], datetime.date.today())
     return study.model_copy(update={"purpose": scenario.purpose, "plan": amend(draft.plan, missing=codes)})
+
+
+def _typed_alike(tables: Sequence[pa.Table]) -> list[pa.Table]:
+    """Turn a column into text everywhere if it is text anywhere, as when one member has CSV and another Parquet."""
+    texts = {column.name for table in tables for column in table.schema if pa.types.is_string(column.type)}
+    return [
+        pa.table(
+            {
+                name: as_text(plain(cells.combine_chunks())) if name in texts else cells
+                for name, cells in zip(table.column_names, table.columns, strict=True)
+            }
+        )
+        for table in tables
+    ]
 
 
 def _spelled_alike(table: pa.Table, recipe: Recipe) -> pa.Table:

@@ -2,12 +2,14 @@
 
 import codecs
 import io
+import re
 from collections.abc import Container, Iterator
 from csv import reader as csv_reader
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyarrow import csv
 
 from node.base.file_limits import HEADER_BYTES_MAX, OversizedError, require_shape
@@ -26,13 +28,14 @@ from node.tables.layout import (
     split_records,
 )
 from node.tables.prefetch import prefetch
-from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, RawTable
+from node.tables.raw import BROKEN_MAX, Batch, BrokenRow, BrokenRows, Numbers, RawTable
 from node.tables.read_as import ReadAs
 from node.tables.records import OPEN_QUOTE, rows_end, split_at_rows
 from node.tables.sources import TableSource
 
 HEAD_BYTES = 1 << 18
 """How much of the file is searched for the separator and the header line, unless its rows are very long."""
+_COMPARED_CELLS = 8
 _SEPARATORS = {";": "semicolons", "\t": "tabs", "|": "vertical bars", " ": "spaces"}
 _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
@@ -147,7 +150,31 @@ def _batches(
         rows_before += count
         if has_unclosed_quote:
             raise TableError(f"{name}, row {rows_before}: {OPEN_QUOTE}")
-        yield Batch(numbers, table, broken.drain(), bytes_read)
+        has_breaks = b'"' in rows and rows.count(b"\n") >= count + rows.endswith(b"\n")
+        doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
+        yield Batch(numbers, table, broken.drain(), bytes_read, doubts=doubts)
+
+
+def _swallowed_rows(table: pa.RecordBatch, numbers: Numbers, separator: str) -> dict[str, str]:
+    """A note if a cell begins with the rest of a row and ends with the start of another, as between two stray quotes.
+
+    Such a file is valid CSV, so it is not refused.
+    """
+    # In prose, a space follows a comma.
+    escaped = re.escape(separator)
+    cell = f"(?:[^{escaped}\\n]|{escaped} )*" if separator in ",;" else f"[^{escaped}\\n]*"
+    after = f"(?:{escaped}(?:[^{escaped} \\n]{cell})?)" if separator in ",;" else f"(?:{escaped}{cell})"
+    for index, cells in enumerate(table.columns):
+        rest, start = (min(count, _COMPARED_CELLS) for count in (table.num_columns - 1 - index, index))
+        pattern = f"^{cell}{after}{{{rest},}}\\n(?s:.*\\n)?{cell}{after}{{{start},}}$"
+        has_breaks = pc.any(pc.match_substring(cells, "\n")).as_py()
+        if has_breaks and (at := pc.index(pc.match_substring_regex(cells, pattern), True).as_py()) >= 0:
+            name, lines = table.schema.names[index], cells[at].as_py().count("\n") + 1
+            return {
+                "": f"rows may be lost: a quoted cell in row {numbers[at]}, column {name}, spans {lines:,} lines that "
+                "look like rows. If its quotes are stray, remove them"
+            }
+    return {}
 
 
 def _width_mismatch(row: csv.InvalidRow) -> str:

@@ -355,7 +355,16 @@ def without_units(batch: Batch, units: Sequence[str]) -> Batch:
         pc.replace_substring_regex(cells, pattern, r"\1\3") if pa.types.is_string(cells.type) else cells
         for cells in batch.cells.columns
     ]
-    return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names))
+    doubts = dict(batch.doubts)
+    for name, before, after in zip(batch.cells.schema.names, batch.cells.columns, columns, strict=True):
+        if pa.types.is_string(before.type) and not before.equals(after):
+            numbers = before.filter(pc.match_substring_regex(after, f"^{number}$"))
+            if len(pc.unique(pc.replace_substring_regex(numbers, f"{number}|{blank}", ""))) > 1:
+                doubts[name] = (
+                    f"column {name} mixes numbers with different units, or with and without one, and they are read "
+                    "alike: check that they have the same scale" + ("; Excel stores 5% as 0.05" if "%" in units else "")
+                )
+    return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=batch.cells.schema.names), doubts=doubts)
 
 
 def to_standard_form(cells: Any, notation: Notation) -> Any:

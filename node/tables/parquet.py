@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import cache
 from itertools import groupby
 from typing import Any
@@ -35,8 +36,8 @@ _INDEX = "__index_level_0__"
 """What pandas calls an index without a name."""
 
 
-def read_parquet(source: TableSource) -> RawTable:
-    """Open a Parquet file. Raises `TableError`."""
+def read_parquet(source: TableSource, *, keeps_empty: bool = False) -> RawTable:
+    """Open a Parquet file. Empty text is missing, as in a CSV file, unless `keeps_empty`. Raises `TableError`."""
     with _opened(source) as table:
         require_shape(columns=table.metadata.num_columns)
         names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
@@ -45,12 +46,23 @@ def read_parquet(source: TableSource) -> RawTable:
     read_rows = cache(lambda part: _rows_per_read(source, part))
 
     def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:
-        yield from _batches(source, part, read_rows(part))
+        for batch in _batches(source, part, read_rows(part)):
+            yield batch if keeps_empty else _without_empty_text(batch)
 
     def select(part: tuple[str, ...]) -> RawTable:
         return RawTable(part, lambda: batches(part))
 
     return RawTable(names, lambda: batches(None), notes, index_column=index, select=select, metadata=metadata)
+
+
+def _without_empty_text(batch: Batch) -> Batch:
+    def column(cells: Any) -> Any:
+        if pa.types.is_string(cells.type) and pc.min(pc.binary_length(cells)).as_py() == 0:
+            return pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells)
+        return cells
+
+    columns = [column(cells) for cells in batch.cells.columns]
+    return replace(batch, cells=pa.RecordBatch.from_arrays(columns, schema=batch.cells.schema)) if columns else batch
 
 
 @contextmanager

@@ -49,6 +49,8 @@ class Batch:
     """How much of the source has been read so far."""
     with_floats: frozenset[str] = frozenset()
     """The text columns that have a `StoredFloat`."""
+    doubts: Mapping[str, str] = field(default_factory=dict)
+    """By column, a note on cells that may have been misread. The empty name stands for whole rows."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -134,6 +134,7 @@ def open_rows(
             if (why := notations[name].text_reason) and not columns and name not in dates
         ),
         *scan.notes,
+        *(doubt for name, doubt in scan.doubts.items() if name in selected or name == ""),
     ]
     names = {name: renames.get(name, name) for name in selected}
     types = {names[name]: dates.get(name, notations[name].type) for name in selected}
@@ -189,7 +190,7 @@ def _read(
         case kind if kind in STATISTICAL_KINDS:
             table = read_statistical_file(source, read_as, texts, numbers)
         case _:
-            table = read_parquet(source)
+            table = read_parquet(source, keeps_empty=read_as.is_legacy)
             if METADATA_KEY in table.metadata:
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)
@@ -253,6 +254,7 @@ class _Scan:
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
     empty: list[int] = field(default_factory=list)
+    doubts: dict[str, str] = field(default_factory=dict)
     kept: deque[Batch] = field(default_factory=deque)
     """The non-empty rows, if the second pass is not to parse the file again."""
 
@@ -303,6 +305,7 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
         if tail is not None:
             scan.observe(tail)
         broken += batch.broken
+        scan.doubts = {**batch.doubts, **scan.doubts}
         non_empty = without_empty_rows(batch) if table.is_hand_editable else batch
         if non_empty is not batch:
             scan.empty += np.setdiff1d(batch.rows, non_empty.rows, assume_unique=True).tolist()

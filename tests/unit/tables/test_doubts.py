@@ -1,0 +1,66 @@
+"""Notes on files that are valid, but probably not read as their author meant."""
+
+import csv
+
+import pyarrow as pa
+import pytest
+from openpyxl import Workbook
+from pyarrow import parquet
+
+from node.tables import file_source, open_rows, parse_read_as
+
+
+def notes(path, *read_as, **options):
+    return " | ".join(open_rows(file_source(path), read_as=parse_read_as(read_as), **options).notes)
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t", "|"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+@pytest.mark.parametrize(("width", "column"), [(2, 0), (2, 1), (3, 1), (30, 0), (30, 12), (30, 29)])
+@pytest.mark.parametrize(("first", "last"), [('"dizzy', 'scar 2"'), ('"screen 12\\""', '"screen 12\\""'), ('"', '"')])
+def test_rows_between_two_stray_quotes_are_reported(tmp_path, separator, end, width, column, first, last):
+    rows = [[f"c{at}" for at in range(width)], *([str(row)] * width for row in range(1, 40))]
+    rows[3][column], rows[6][column] = first, last
+    (tmp_path / "rows.csv").write_bytes("".join(separator.join(row) + end for row in rows).encode())
+
+    said = notes(tmp_path / "rows.csv", columns=[f"c{(column + 1) % width}"], only=True)
+
+    assert f"rows may be lost: a quoted cell in row 3, column c{column}, spans 4 lines" in said
+
+
+@pytest.mark.parametrize("text", ["12 Main St, Apt 4\nSpringfield, IL", "Dear Sir,\n\nyes, 1,000 times\nBye", "a\nb"])
+def test_prose_with_line_breaks_gets_no_note(tmp_path, text):
+    with (tmp_path / "rows.csv").open("w", newline="") as file:
+        csv.writer(file).writerows([["id", "note", "x"], *([row, text, 1] for row in range(5))])
+
+    assert notes(tmp_path / "rows.csv") == ""
+
+
+def test_a_percent_sign_beside_stored_fractions_is_reported(tmp_path):
+    book = Workbook()
+    for row in (["rate", "share"], [0.05, "1%"], ["5%", "2 %"], [0.05, "3%"]):
+        book.active.append(row)
+    book.save(tmp_path / "rows.xlsx")
+
+    said = notes(tmp_path / "rows.xlsx", "unit=%")
+
+    assert said.startswith("column rate mixes numbers with different units")
+    assert said.endswith("Excel stores 5% as 0.05")
+    assert "share" not in said
+
+
+def test_two_units_in_one_column_are_reported(tmp_path):
+    (tmp_path / "rows.csv").write_text("id,weight\n1,70 kg\n2,150 lb\n")
+
+    assert "column weight mixes numbers with different units" in notes(tmp_path / "rows.csv", "unit=kg", "unit=lb")
+
+
+def test_empty_text_in_parquet_is_missing_except_under_the_earlier_rule(tmp_path):
+    parquet.write_table(pa.table({"sex": ["M", "F", ""], "dose": ["1.5", "", "2.5"]}), tmp_path / "rows.parquet")
+    rows = open_rows(file_source(tmp_path / "rows.parquet"))
+    earlier = open_rows(file_source(tmp_path / "rows.parquet"), read_as=parse_read_as(["matching=0.4"]))
+
+    assert rows.types == {"sex": "string", "dose": "double"}
+    assert next(rows.batches).cells.to_pydict() == {"sex": ["M", "F", None], "dose": ["1.5", None, "2.5"]}
+    assert next(rows.reread(["sex"])).cells["sex"].null_count == 1
+    assert next(earlier.batches).cells["sex"].to_pylist() == ["M", "F", ""]
