@@ -46,7 +46,10 @@ class Approvals:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._store = FirstApprovals(Folder(session.folder))
+
+    @property
+    def _store(self) -> FirstApprovals:
+        return FirstApprovals(Folder(self._session.folder))
 
     async def list(self) -> builtins.list[WaitingApproval]:
         """List the decisions that wait for a second approver, oldest first."""

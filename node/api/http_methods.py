@@ -122,6 +122,13 @@ METHODS: Final[Mapping[str, Method]] = {
     "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
     "stats.approve": Method("Approve a query that its study does not permit automatically.", shapes.Outcome, _QUERY),
     "stats.refuse": Method("Refuse a query. All members see why.", shapes.Outcome, {**_QUERY, "why": Text}),
+    "approvals.list": Method(
+        "What waits for a second approver, with the first one's choices.", list[shapes.WaitingApproval]
+    ),
+    "approvals.confirm": Method(
+        "Approve exactly what the first approver did.", shapes.Outcome, {"approval": Id}, {"comment": Text}
+    ),
+    "approvals.discard": Method("Drop a first approval.", shapes.WaitingApproval, {"approval": Id}),
     "jobs.list": Method("The most recent jobs, newest first.", list[shapes.JobSummary]),
     "jobs.get": Method("A job with its recipe and metrics.", shapes.Job, _JOB),
     "jobs.propose": Method(

@@ -9,7 +9,7 @@ from pydantic import PlainSerializer
 from typing_extensions import TypedDict
 
 from node.analytics.reports.format1.report import Report
-from node.api import audit, shapes
+from node.api import approvals, audit, shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
@@ -71,6 +71,7 @@ _PUBLIC: dict[type, Any] = {}
 Status, JobSummary, Job = _public(shapes.Status), _public(shapes.JobSummary), _public(shapes.Job)
 StudySummary, Study = _public(shapes.StudySummary), _public(shapes.Study)
 StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySummary)
+WaitingApproval = _public(approvals.WaitingApproval)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 
 

@@ -13,6 +13,7 @@ from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
 from node.common.timestamps import iso
 from node.common.units import counted
+from node.operator.actor import caller
 
 _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")
@@ -23,10 +24,19 @@ WITHOUT_ALLOWED = (
     "Comparing those results with earlier ones reveals your sums, which can be a single row's values. Each study "
     "needs its own consent."
 )
-WITHOUT_DENIED = (
+WITHOUT_FORBIDDEN = (
     "Once the study has had queries, the other owners may not query the same tables without you, even after you "
-    "withdraw, because comparing the results can reveal your single rows. To allow it, pass --allow-without-me."
+    "withdraw, because comparing the results can reveal your single rows."
 )
+WITHOUT_DENIED = f"{WITHOUT_FORBIDDEN} To allow it, pass --allow-without-me."
+RISKS = (
+    "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
+    "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "
+    "of 300 rows, to an analyst who knew six covariates. Approve only analysts that you would trust with the rows.",
+    "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
+    "It can also send false counts to pass the rules on pooled rows.",
+)
+"""The dashboard translates these."""
 
 
 def query_text(fields: Mapping[str, Any] | None) -> str:
@@ -73,19 +83,17 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
 
 def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     """What the others learn if an owner approves the study, and allows queries without it or not."""
+    has_terminal, count = caller().via == "command", f"{study['quota']:,}"
+    end = f"run: lepton study withdraw {short(study['id'])}" if has_terminal else "withdraw from the study."
     lines = [
-        f"Your daemon will answer up to {study['quota']:,} queries from {', '.join(study['analysts'])} without asking. "
-        "To end that, run: lepton study withdraw " + short(study["id"]),
-        "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
-        "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "
-        "of 300 rows, to an analyst who knew six covariates. Approve only analysts that you would trust with the rows.",
-        "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
-        "It can also send false counts to pass the rules on pooled rows.",
+        f"Your daemon will answer up to {count} queries from {', '.join(study['analysts'])} without asking. "
+        f"To end that, {end}",
+        *RISKS,
     ]
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
     if len(study["owners"]) > 1:
-        lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED)
+        lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN)
     return lines
 
 

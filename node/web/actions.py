@@ -15,10 +15,11 @@ from starlette.responses import RedirectResponse, Response
 from node.api import InvalidArgument, Member
 from node.api.joining import Invited
 from node.base.errors import EXPLAINED
-from node.operator import Outcome
+from node.operator import AWAITS_SECOND, Outcome
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform
 from node.web.pages import Pages
 from node.web.permissions import Forbidden, require_role, without_paths
+from node.web.remedies import CHOICES, remedies_in
 from node.web.uploads import Uploads
 
 ACTIONS = frozenset(
@@ -26,7 +27,7 @@ ACTIONS = frozenset(
         *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
         *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
         *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw"),
-        *("stats.approve", "stats.refuse", "stats.cancel"),
+        *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
         *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
@@ -43,7 +44,7 @@ ACTIONS = frozenset(
 )
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query"}
+) | {"org", "card", "motion", "study", "query", "approval"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20
@@ -96,6 +97,10 @@ class Actions:
         except EXPLAINED as error:
             logged["outcome"] = "failed"
             facts = {"why": without_paths(request, str(error)), "remarks": remarks, "back": back}
+            if remedies := remedies_in(str(error), CHOICES.get(action, ())):
+                # Keep the uploads for the next attempt.
+                finished_uploads.clear()
+                facts |= {"remedies": remedies, "fields": [field for field in fields if field[0] != SEEN]}
             return self._pages.render(request, "outcome.html", "Action failed", facts, 422)
         finally:
             self._uploads.remove(finished_uploads)
@@ -107,6 +112,10 @@ class Actions:
             back = back.replace("{id}", outcome.id)
         if isinstance(outcome, Invited):
             remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
+        if isinstance(outcome, Outcome) and outcome.code == AWAITS_SECOND:
+            why = "Your approval is stored. Nothing takes effect until another approver confirms it."
+            facts = {"why": why, "remarks": remarks, "back": back}
+            return self._pages.render(request, "outcome.html", "Waiting for a second approver", facts)
         if remarks:
             return self._pages.render(request, "outcome.html", "Done", {"why": "", "remarks": remarks, "back": back})
         return RedirectResponse(back, 303)
@@ -117,7 +126,8 @@ class Actions:
             if name.endswith(LIST):
                 arguments.setdefault(name.removesuffix(LIST), []).append(value)
             elif name.endswith(LINES):
-                arguments[name.removesuffix(LINES)] = [line.strip() for line in value.splitlines() if line.strip()]
+                lines = (line.strip() for line in value.splitlines() if line.strip())
+                arguments.setdefault(name.removesuffix(LINES), []).extend(lines)
             elif name.endswith(UPLOAD):
                 arguments[name.removesuffix(UPLOAD)] = self._uploads.path(value)
             elif name not in (SEEN, BACK):

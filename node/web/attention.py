@@ -1,9 +1,10 @@
 """Collects what needs the operator's attention: pending decisions and daemon errors."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from node.api import Member
 from node.api.shapes import Agreement, JobSummary, Membership, QuerySummary, Request, Status, StudySummary
@@ -50,13 +51,22 @@ async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
     requests, agreements = await member.requests.list(), await member.agreements.list()
     joining, (studies, queries) = await applicants(member, network), await member.studies.waiting()
     held = await asyncio.to_thread(lambda: {entry.task.hex() for entry in TaskStore(Folder(folder).tasks).waiting()})
+    firsts = (await member.status()).get("first_approvals", ())
+    half_done = {first["subject"] for first in firsts if first["kind"] != "allow-without"}
+    undecided = needs(org, jobs, network, requests, agreements, joining, studies, queries)
     return [
-        *needs(org, jobs, network, requests, agreements, joining, studies, queries),
+        *(need for need in undecided if need.link.rpartition("/")[2] not in half_done),
+        *(Need("Waiting for a second approver: {what}", {"what": first["what"]}, _page_of(first)) for first in firsts),
         *(
             Need("Results of task {task} wait for your review", {"task": id_[:8]}, "/resources#held")
-            for id_ in sorted(held)
+            for id_ in sorted(held - half_done)
         ),
     ]
+
+
+def _page_of(first: Mapping[str, Any]) -> str:
+    page = {"job": "jobs", "study": "studies", "resume": "studies", "query": "queries"}.get(first["kind"])
+    return "/approvals" if page is None else f"/{page}/{first['subject']}"
 
 
 def needs(

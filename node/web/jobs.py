@@ -21,6 +21,7 @@ from node.operator import DaemonRefused
 from node.programs.bundle import files_in, require_reviewable
 from node.web import charts, recipes
 from node.web.approvals import offered_paths, usable_data_sets
+from node.web.decisions import people
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
 from node.web.pages import PageData
@@ -70,6 +71,9 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "importances": await read_importances(job) if can("jobs.metrics") else None,
             "timing": timings[job["id"]],
             "approval": await _approval(member, request, job, org) if can("jobs.approve") else None,
+            "people": await people(member, request, job["id"], job["proposer"]) if job["state"] == "proposed" else None,
+            "runs_program": spec.claims_program,
+            "sends_histograms": spec.family.sums_histograms,
             "recipe": recipes.summarize(spec, translate),
             "recipe_fields": recipes.without_source(spec),
             "has_source": spec.program is not None and (can("programs.get") or bool(spec.program.source)),

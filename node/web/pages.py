@@ -23,7 +23,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from node.api import Member
 from node.api.audit_wording import display_text
-from node.api.study_text import query_text
+from node.api.study_text import RISKS, WITHOUT_FORBIDDEN, query_text
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
@@ -32,6 +32,7 @@ from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, without_paths
+from node.web.remedies import remedies_in
 from node.web.sessions import User, is_api, may, user_of
 
 log = structlog.get_logger()
@@ -89,6 +90,7 @@ class Pages:
             finalize=_sanitize,
             auto_reload=False,
         )
+        self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere)
         self._templates.filters.update(
             utc=_utc,
@@ -97,6 +99,7 @@ class Pages:
             loss=format_loss,
             rounds=rounds_of,
             query_text=query_text,
+            remedies=remedies_in,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )
         self.exception_handlers = {

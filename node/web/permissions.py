@@ -76,6 +76,7 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (_APPROVER, ("member.waiting", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw")),
     (_APPROVER, ("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave")),
     (_APPROVER, ("requests.refuse", "requests.revoke", "agreements.withdraw", "data.choices")),
+    (_APPROVER, ("approvals.list", "approvals.confirm", "approvals.discard")),
     (_APPROVER, ("programs.allow", "privacy.charge_summary")),
     # Notes on this member's data, which may quote it.
     (_APPROVER, ("data.notes",)),

@@ -14,6 +14,7 @@ from node.api import Member
 from node.api.shapes import Study
 from node.base.errors import ExplainedError
 from node.web.approvals import offered_paths, usable_data_sets
+from node.web.decisions import people
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.permissions import is_assigned, without_paths
@@ -41,6 +42,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "org": org,
             "plan": plan,
             "columns": [(name, column, "; ".join(_describe(column, translate))) for name, column in columns.items()],
+            "people": await people(member, request, study["id"], study["proposer"]),
             "approval": await _approval(member, request, study, org) if may(request, "studies.approve") else None,
             # Notes may quote the member's data.
             "notes": study["notes"] if may(request, "data.notes") else [],
@@ -54,6 +56,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
     is_final = query["state"] in ("done", "withheld")
     study = await member.studies.get(query["study"])
     facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
+    facts["people"] = await people(member, request, query["id"], query["analyst"]) if query["decision"] else None
     is_own = await is_assigned(request, "study", study["id"])
     if is_final and org in (query["analyst"], *query["sites"]) and may(request, "stats.result", is_assigned=is_own):
         try:

@@ -199,7 +199,7 @@ async def test_raw_calls_need_two_people_alone_and_in_a_batch_and_taking_back_ne
             ("sharing", "authorize", sharing.Authorize(data, other)),
             ("agreements", "sign", agreements.Sign(drafted)),
             ("agreements", "draft", terms),
-            ("rules", "deploy", Deploy(RuleSet("open", ("rows",), (), (), Otherwise(Outcome.GRANT, "")))),
+            ("rules", "deploy", Deploy(RuleSet("open", ("rows",), (), (), Otherwise(Outcome.ALLOW, "")))),
             ("privacy", "release-key", privacy.KeyRelease(data, other)),
             ("privacy", "set-budget", privacy.SetBudget(data, 2_000, "1e-05")),
             ("privacy", "remove-budget", privacy.RemoveBudget(data)),

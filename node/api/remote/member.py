@@ -15,7 +15,7 @@ from node.api.session import Question, always_confirm, warn
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
-    from node.api.remote.statistics import RemoteStats, RemoteStudies
+    from node.api.remote.statistics import RemoteApprovals, RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
 
 
@@ -77,6 +77,13 @@ class RemoteMember(Member):
         from node.api.remote.statistics import RemoteStudies
 
         return RemoteStudies(self._session)
+
+    @cached_property
+    def approvals(self) -> "RemoteApprovals":
+        """What waits for a second approver."""
+        from node.api.remote.statistics import RemoteApprovals
+
+        return RemoteApprovals(self._session)
 
     @cached_property
     def stats(self) -> "RemoteStats":

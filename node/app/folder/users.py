@@ -20,6 +20,7 @@ from urllib.parse import quote, unquote
 from pydantic import BaseModel, ConfigDict
 
 from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.settings import Folder, SettingsError
 from node.common.timestamps import iso
 from node.edge.storage import PRIVATE_MODE, write_atomically
@@ -89,6 +90,7 @@ class Users:
     def __init__(self, folder: Folder) -> None:
         self._directory = folder.web_users
         self._trail = AuditTrail(folder)
+        self._first_approvals = FirstApprovals(folder)
 
     def all(self) -> list[Account]:
         """The users by name."""
@@ -136,6 +138,8 @@ class Users:
         """Replace a user's roles, also in their open sessions."""
         with self._locked():
             old, new = self._existing(name), parse_roles(roles)
+            if not {"approver", "admin"}.intersection(new):
+                self._drop_approvals(name)
             save = self._restrict if set(new) <= {*old.roles, "viewer"} else self._grant
             save("roles-changed", old.model_copy(update={"roles": new}), roles=new, before=old.roles)
 
@@ -207,9 +211,13 @@ class Users:
             if name not in self._names():
                 raise _unknown(name)
             for removed in (*(account.name for account in self.all() if account.alias_of == name), name):
+                self._drop_approvals(removed)
                 self._path(removed).unlink()
             sync_folder(self._directory)
             self._trail.record("user-removed", actor=caller(), user=name)
+
+    def _drop_approvals(self, name: str) -> None:
+        self._first_approvals.drop(lambda first: first.person == name, "its approver lost that role")
 
     def _grant(self, event: str, account: Account, **fields: Any) -> None:
         """Rights are only granted on the record."""

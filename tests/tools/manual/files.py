@@ -7,9 +7,11 @@ from pydantic import BaseModel
 from node.analytics.spec import plan
 from node.api import resources
 from node.app.folder import settings
+from node.app.folder.approval_settings import ApprovalSettings
 from node.app.folder.oidc_settings import Oidc
 from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
+from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
 from node.learning.spec import columns, recipe, trees
 from node.tables import conversions
@@ -28,11 +30,13 @@ PAGES: Mapping[str, Sections] = {
     "node-toml.md": {
         "node.toml": settings.Settings,
         **NODE_TABLES,
+        "`[approvals]`": ApprovalSettings,
         "`[oidc]`": Oidc,
         "`[sources.NAME]`": settings.DatabaseSource,
     },
     "job-file.md": {
         "Job file": jobfile.JobFile,
+        "`[about]`": AboutTable,
         "`[aggregation]`": protection_tables.AggregationTable,
         "`[privacy]`": recipe.PrivacySettings,
         "`[recipe]`": recipe.Recipe,
@@ -54,6 +58,7 @@ PAGES: Mapping[str, Sections] = {
     },
     "study-file.md": {
         "Study file": studyfile.StudyFile,
+        "`[about]`": AboutTable,
         "Plan": plan.Plan,
         "Numeric column": plan.NumericColumn,
         "Categorical column": plan.CategoricalColumn,
