@@ -49,7 +49,7 @@ async def accept(session: Session, document: Mapping[str, Any], start: Path | No
     match document:
         case {"recipe": {"model": {"file": _}}}:
             raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
-    job = JobFile.read(_UPLOADED, check_document(_UPLOADED, document), session.say)
+    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, check_document(_UPLOADED, document), session.say))
     proposal, protocol = await for_network(session, job, _UPLOADED)
     start_file, shared = await run_in_thread(lambda: check_uploads(proposal.terms.recipe, start, files))
     if (program := JobSpec.parse(proposal.terms.recipe).program) is None:
@@ -61,7 +61,8 @@ async def accept(session: Session, document: Mapping[str, Any], start: Path | No
 async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobProposal, int]:
     """The job's proposal to this network, and the network's protocol version."""
     protocol = (await session.client.status())["protocol"]
-    proposal = job.proposal(file, len(await session.require_members(job.participants)), protocol)
+    members = await session.require_members(job.participants)
+    proposal = await run_in_thread(lambda: job.proposal(file, len(members), protocol))
     if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(proposal.terms.recipe).recipe.reproducible:
         session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
     return proposal, protocol

@@ -304,7 +304,8 @@ class Jobs:
         previous = await self.get(job)
         orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
         await self._session.require_members(orgs)
-        terms = continued({**previous, "participants": orgs}, Folder(self._session.folder), rounds, self._session.say)
+        folder, say = Folder(self._session.folder), self._session.say
+        terms = await run_in_thread(lambda: continued({**previous, "participants": orgs}, folder, rounds, say))
         options = options_from_json(previous)
         if (options.start_with or 0) >= len(orgs):
             # With no more participants than an early start needs, the new job needs them all.

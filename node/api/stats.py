@@ -35,7 +35,8 @@ from node.operator.actor import ACTOR, caller
 if TYPE_CHECKING:
     from node.api.local_stats import LocalStats
 
-POLL_S = 0.1
+POLL_S, POLL_S_MAX = 0.1, 0.5
+"""Polling slows down while a query makes no progress, because many users may be waiting."""
 NOTICE_AFTER_S = 5.0
 """How long a query may wait for the same members before the caller is told their names."""
 OPEN = ("waiting", "running")
@@ -191,7 +192,7 @@ class Stats(Queries):
                 notice = _waiting_for(summary, {peer["org"] for peer in peers if not peer["connected"]})
                 if notice not in ("", announced):
                     self._session.say(announced := notice)
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(min(POLL_S + (clock() - since) / 10, POLL_S_MAX))
         return summary
 
 

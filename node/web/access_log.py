@@ -18,7 +18,7 @@ import structlog
 from starlette.requests import Request
 
 from node.app.folder.audit_trail import AuditTrail
-from node.web.sessions import User, actor_of, user_of
+from node.web.sessions import User, actor_of, is_api, user_of
 
 log = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
 """Records who did what, whatever the daemon's `log_level` is."""
@@ -145,7 +145,8 @@ def log_request(request: Request, status: int | None, *, is_download: bool = Fal
         event = "dashboard request denied"
     elif is_download:
         event = "dashboard download"
-    elif request.method not in SAFE_METHODS:
+    # The API reads with POST too.
+    elif request.method not in SAFE_METHODS and (request.state.logged or not is_api(request)):
         event = "dashboard action"
     else:
         return

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api.http_methods import WAIT_S_MAX
@@ -25,34 +26,36 @@ class Calls:
 
     def __init__(self, reply_s: float = REPLY_S) -> None:
         self._reply_s = reply_s
-        self._tasks: dict[tuple[str, str], asyncio.Task[Response]] = {}
+        self._tasks: dict[tuple[str, str], tuple[Request, asyncio.Task[Response]]] = {}
 
-    async def run(self, user: str, call: Callable[[], Coroutine[Any, Any, Response]]) -> Response:
+    async def run(self, request: Request, call: Callable[[], Coroutine[Any, Any, Response]]) -> Response:
         """Start a call, and return its reply or tell the client how to wait for it."""
+        user, token = request.state.user.name, secrets.token_urlsafe(16)
         if len(self._tasks) >= CALLS_MAX or Counter(owner for owner, _ in self._tasks)[user] >= USER_CALLS_MAX:
             return refusal(429, "Too many calls are in progress. Try again when one has finished.")
-        token = secrets.token_urlsafe(16)
-        self._tasks[user, token] = asyncio.create_task(call())
+        key, task, loop = (user, token), asyncio.create_task(call()), asyncio.get_running_loop()
+        self._tasks[key] = request, task
         try:
-            return await self.wait(user, token)
+            return await self.wait(request, token)
         finally:
-            if task := self._tasks.get((user, token)):
-                task.add_done_callback(lambda _: task.get_loop().call_later(KEPT_S, self._forget, user, token))
+            if key in self._tasks:
+                task.add_done_callback(lambda _: loop.call_later(KEPT_S, self._tasks.pop, key, None))
 
-    async def wait(self, user: str, token: str) -> Response:
+    async def wait(self, request: Request, token: str) -> Response:
         """Return the reply of one of the user's calls, once."""
-        if (task := self._tasks.get((user, token))) is None:
+        if (key := (request.state.user.name, token)) not in self._tasks:
             return refusal(404, "The call's reply is no longer available. Check its effect before repeating it.")
+        first, task = self._tasks[key]
         await asyncio.wait([task], timeout=self._reply_s)
         if not task.done():
             return unfinished("calls.wait", {"call": token})
-        self._forget(user, token)
+        self._tasks.pop(key, None)
+        # The guard records this request as the call that it completes.
+        for name in ("action", "subject", "logged"):
+            setattr(request.state, name, getattr(first.state, name))
         return task.result()
 
     def close(self) -> None:
         """Cancel all calls."""
-        for task in self._tasks.values():
+        for _, task in self._tasks.values():
             task.cancel()
-
-    def _forget(self, user: str, token: str) -> None:
-        self._tasks.pop((user, token), None)

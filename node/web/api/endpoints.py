@@ -55,14 +55,14 @@ class Api:
             return refusal(404, f"There is no such method. {PREFIX}/openapi.json lists those of this release.")
         if request.method != "POST":
             return refusal(405, "Send the arguments with POST, as a JSON object.")
-        request.state.action, user = method, request.state.user.name
+        request.state.action = method
         try:
             arguments = await run_in_thread(partial(_arguments, method, await _body(request)))
         except (InvalidArgument, HTTPException) as error:
             return failure(request, error)
         if method == "calls.wait":
-            return await self._calls.wait(user, arguments["call"])
-        return await self._calls.run(user, partial(self._perform, request, method, arguments))
+            return await self._calls.wait(request, arguments["call"])
+        return await self._calls.run(request, partial(self._perform, request, method, arguments))
 
     async def _perform(self, request: Request, method: str, arguments: dict[str, Any]) -> Response:
         confirmed, notices = arguments.pop("confirmed", ""), list[str]()

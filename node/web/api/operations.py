@@ -83,7 +83,6 @@ async def _query(method: str, request: Request, member: Member, wait_s: float = 
 async def _propose_job(
     request: Request, member: Member, job: Mapping[str, Any], start: Path | None = None, files: Sequence[Path] = ()
 ) -> Outcome:
-    await run_in_thread(partial(import_module, "node.api.job_proposals"))
     return await member.jobs.propose_prepared(job, start, files)
 
 

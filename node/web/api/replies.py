@@ -42,6 +42,7 @@ def success(request: Request, method: str, result: Any, notices: Sequence[str] =
     if isinstance(result, Response):
         return result
     if isinstance(result, Outcome):
+        request.state.logged["transaction"] = result.id
         result = _outcome(request, result)
     reply = {"result": result, "notices": list(notices)}
     return _json(reply_of(method).dump_python(reply, context=request.state.user.may), 200)
