@@ -120,7 +120,7 @@ METHODS: Final[Mapping[str, Method]] = {
     "stats.result": Method("The result of an earlier query.", shapes.StatsResult, _QUERY, {"wait_s": WaitS}),
     "stats.download": Method("A result as a file. HTML is verifiable.", bytes, {**_QUERY, "format": ResultFormat}),
     "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
-    "stats.approve": Method("Approve a query that its study does not permit automatically.", shapes.Outcome, _QUERY),
+    "stats.approve": Method("Approve a query of a kind that needs it.", shapes.Outcome, _QUERY, {"comment": Text}),
     "stats.refuse": Method("Refuse a query. All members see why.", shapes.Outcome, {**_QUERY, "why": Text}),
     "approvals.list": Method(
         "What waits for a second approver, with the first one's choices.", list[shapes.WaitingApproval]

@@ -111,7 +111,11 @@ class Program(TypedDict):
 
 
 class Outcome(TypedDict):
-    """A transaction. Its id is also that of the study or job that it proposed."""
+    """A transaction. Its id is also that of the study or job that it proposed.
+
+    The `code` of an approval that waits for a second person is `second-approver`, and that of a withdrawal that is in
+    force here but not yet on the ledger is `pending`.
+    """
 
     id: str
     final: bool

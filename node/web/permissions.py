@@ -53,6 +53,8 @@ PUBLIC: Final = frozenset(
 _ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
 QUERIES: Final = tuple(f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "glm", "km", "cox"))
 QUERIES_AND_VALIDATION: Final = (*QUERIES, "stats.validate")
+_READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
+"""These need no assignment, but default to an analyst's own study too."""
 
 _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     # The handlers of these routes require the action that the request names.
@@ -134,6 +136,8 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
             checked["which"] = (await member.jobs.get(str(checked["which"])))["id"]
         if checked.get("data_set"):
             await _require_registered(member, str(checked["data_set"]))
+    if action in _READS_STUDY and not checked.get("study") and user.studies and not user.may("studies.approve"):
+        checked["study"] = await _default(request, action, "study")
     if not user.may(action) and (subject := PERMISSIONS[action].assigned):
         given = str(checked.get(subject) or "") or await _default(request, action, subject)
         checked[subject], assignment = await _resolve(member, subject, given)
