@@ -18,8 +18,8 @@ _JOB_SUMMARY = (
     "privacy_unit about"
 )
 _STUDY_SUMMARY = (
-    "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used expires_ms "
-    "amends superseded_by about"
+    "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
+    "expires_ms amends superseded_by about"
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
