@@ -268,7 +268,9 @@ class Studies:
         if data is not None:
             async with find_data(session, data) as path:
                 plan, notes = await run_in_thread(partial(fit_to_data, plan, file_source(path), parse_read_as(read_as)))
-        plan = amend(plan, cohort=cohort, where=where, complete=complete, exposures=exposures)
+        plan = await run_in_thread(
+            partial(amend, plan, cohort=cohort, where=where, complete=complete, exposures=exposures)
+        )
         terms = await self._terms(base.model_copy(update={"plan": plan, "owners": owners}), details["id"])
         exposed = [org for org in details["owners"] if org not in (*terms.owners, *details["allow_without"])]
         if exposed and details["used"]:
