@@ -170,8 +170,8 @@ class Stats(Queries):
             if final["rule"] in tuple(Rule):
                 raise QueryBlocked(id_, str(final["rule"]), final["message"])
             raise QueryFailed(id_, f"query {short(id_)} has no result: {final['message']}")
-        # The dashboard reads a result again whenever its page is refreshed, and records downloads itself.
-        if caller().via != "dashboard":
+        # The dashboard and the HTTP API record their own downloads.
+        if caller().via == "command":
             await self._session.require_record("result-read", query=id_, study=summary["study"])
         query: Query = TypeAdapter(Query).validate_python(final["query"])
         analysis = Analysis(parse_plan(final["plan"]), query, tuple(final["sites"]))

@@ -10,7 +10,7 @@ from node.base.types import Digest, Receipt, Transaction, data_owner
 from node.edge.storage import SqliteReader
 from node.ledger.audit import payload_of
 from node.ledger.contracts import studies, tasks, training
-from node.ledger.contracts.access.store import Fetched
+from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 

@@ -37,7 +37,6 @@ _APPROVALS: Final = {
 """For each event that permits uses, the field with the id that they name as their `basis`."""
 _PROPOSALS: Final = ("query-asked", "job-proposed", "task-proposed")
 _REF: Final = re.compile(rb'"ref": "([0-9a-f]+)"')
-_INDEXED: Final = re.compile(rb'"(?:attempt|lost)": |"event": "(?:restored|approved-second)"')
 
 
 @dataclass(slots=True)
@@ -114,9 +113,12 @@ class Report:
                 elif len(self.damage) < WARNINGS_MAX:
                     self.damage.append(f"An entry was changed, added or removed at or just before {path}:{number}.")
             self.head = link(line)
-            if _INDEXED.search(line) and (record := _parse(line)) is not None:
+            # Most lines are uses, which needn't be parsed yet.
+            is_call = b'"attempt": ' in line
+            is_indexed = is_call or b'"lost": ' in line or b'"restored"' in line or b'"approved-second"' in line
+            if is_indexed and (record := _parse(line)) is not None:
                 self._index(record)
-            if b'"attempt": ' not in line and (ref := _REF.search(line)):
+            if not is_call and (ref := _REF.search(line)):
                 self._note_recorded(ref[1].decode())
 
     def _index(self, record: Record) -> None:

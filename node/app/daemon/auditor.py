@@ -20,7 +20,7 @@ from node.base.ports import Writes
 from node.base.types import Digest, Height, data_owner
 from node.engine.capability import Capability
 from node.ledger.contracts import tasks
-from node.ledger.contracts.access.store import Fetched
+from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError

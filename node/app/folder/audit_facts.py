@@ -20,7 +20,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, agreements, studies, tasks, training
-from node.ledger.contracts.access.store import Fetched
+from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
@@ -184,8 +184,8 @@ class Facts:
             return _motion(motion)
         if (rules := getattr(call, "rules", None)) is not None:
             return {"name": rules.name, "data": [f"{self.org}/{name}" for name in rules.data]}
-        data = getattr(call, "data", None) or [source.data for source in getattr(call, "sources", ())]
-        return {"data": data or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
+        names = getattr(call, "data", None) or [source.data for source in getattr(call, "sources", ())]
+        return {"data": names or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
 
     def _job(self, job: JobView, approval: Any = None) -> Fields:
         fields = {"name": job.name, "purpose": job.terms.purpose, "org": job.proposer}

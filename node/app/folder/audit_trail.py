@@ -85,19 +85,21 @@ class AuditTrail:
 
     def files(self) -> list[Path]:
         """The trail's files, oldest first. Raises `OSError`."""
-        names = os.listdir(self.directory) if self.directory.exists() else []
-        return [self.directory / name for name in sorted(filter(_FILE.fullmatch, names))]
+        return [self.directory / name for name in self._names()]
 
     def has(self, ref: str, since_ms: int) -> bool:
         """Whether an entry since about that time has this field `ref`. Raises `OSError`."""
         # The ledger's clock, from which the time comes, may be ahead of this machine's.
         first, needle = day_of(max(since_ms - DAY_MS, 0)), f'"ref": "{ref}"'.encode()
-        for path in (path for path in self.files() if path.stem >= first):
+        for path in (self.directory / name for name in self._names() if name >= first):
             with path.open("rb") as file:
                 while lines := file.read(1 << 20) + file.readline():
                     if needle in lines[: lines.rfind(b"\n") + 1]:
                         return True
         return False
+
+    def _names(self) -> list[str]:
+        return sorted(filter(_FILE.fullmatch, os.listdir(self.directory))) if self.directory.exists() else []
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
@@ -112,10 +114,10 @@ class AuditTrail:
             os.close(lock)
 
     def _append(self, entry: dict[str, object]) -> None:
-        now_ms, files = time.time_ns() // 1_000_000, self.files()
-        last = next(filter(None, map(_last_line, reversed(files))), None)
+        now_ms, names = time.time_ns() // 1_000_000, self._names()
+        last = next(filter(None, (_last_line(self.directory / name) for name in reversed(names))), None)
         # If the clock was set back, the newest file stays in use, so that the files remain in the chain's order.
-        path = max([*files[-1:], self.directory / f"{day_of(now_ms)}.jsonl"])
+        path = self.directory / max([*names[-1:], f"{day_of(now_ms)}.jsonl"])
         lost = {"lost": _lost[self.directory]} if _lost[self.directory] else {}
         line = json.dumps({"time_ms": now_ms, **entry, **lost, "previous": link(last) if last else FIRST_LINK})
         with open(path, "a+b", opener=lambda name, flags: os.open(name, flags, PRIVATE_MODE)) as file:
@@ -125,7 +127,7 @@ class AuditTrail:
             file.write(line.encode() + b"\n")
             file.flush()
             os.fsync(file.fileno())
-        if path not in files:
+        if path.name not in names:
             sync_folder(self.directory)
         _lost.pop(self.directory, None)
 
