@@ -61,6 +61,10 @@ def audit(
     """
     subject = {"data": data or "", "org": org or "", "since": from_ or "", "until": to or ""}
     is_trail_only = trail or verify or bool(person) or csv is not None
+    if context.obj.remote:
+        if out is not None or (json and (data or org) and not is_trail_only):
+            raise CommandError("the ledger's report needs the server; for the trail alone, use --trail or --csv")
+        is_trail_only = True
     if out is not None and is_trail_only:
         raise CommandError("--out exports the ledger's report, so it cannot have --person, --trail, --csv or --verify")
     if csv is not None:

@@ -8,17 +8,18 @@ from typing import Final
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 _QUERIES: Final = ("count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("login", "logout", "status", "verify"), ()),
+    **dict.fromkeys(("login", "logout", "status", "verify", "audit"), ()),
     "study": ("new", "amend", *_DECISIONS),
     "stats": (*_QUERIES, "show", "cancel", "approve", "refuse"),
     "approval": ("list", "confirm", "discard"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
+    "approval": ("list", "confirm", "discard"),
     "program": ("new", "check", "show", "allow"),
 }
 """The commands, each with its subcommands. A command that is not listed needs the server."""
 
-_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|approval|job|model|program) (\w+))")
+_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|approval|job|model|program|approval) (\w+))")
 _FILE_APPROVAL: Final = re.compile(r"(lepton (?:study|job) approve \w+) --data FILE")
 
 

@@ -37,9 +37,9 @@ def laptop(monkeypatch, tmp_path):
 
 
 @asynccontextmanager
-async def server(members=1):
+async def server(**tables):
     """The first member, its address, and its local client."""
-    async with Cluster(members=members, network="memory", settings=SETTINGS) as cluster:
+    async with Cluster(members=1, network="memory", settings=SETTINGS | tables) as cluster:
         write_genesis(cluster)
         async with dashboard(cluster) as (member, login, _), Member(member.folder.root, say=print) as local:
             settings = read_settings(member.folder.root)
@@ -89,6 +89,10 @@ async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_command
         assert "is valid" in await command("verify", "fit.html", "--genesis", member.folder.genesis, LEPTON_REMOTE=url)
         assert "1/" in await command("--remote", url, "study", "list")
         assert "disease ~ age" in await command("--remote", url, "study", "show")
+        auditor = {"LEPTON_REMOTE": url, "LEPTON_TOKEN": token_of(member, "cy", "auditor")}
+        assert "bea" in await command("audit", "--data", "patients", **auditor)
+        await command("audit", "--csv", tmp_path / "trail.csv", **auditor)
+        assert result["id"][:8] in (tmp_path / "trail.csv").read_text()
         Users(member.folder).revoke("ana", "token")
         assert "expired or revoked" in await command("--remote", url, "status", fails=True)
     assert {path.name for path in laptop.iterdir()} == {"sample.csv", "study.toml", "fit.html", "fit.json"}
@@ -126,19 +130,35 @@ async def test_results_questions_and_errors_are_those_of_the_local_client(laptop
         with pytest.raises(InvalidArgument, match="no study begins"):
             await analyst.studies.get("0123456789")
         with pytest.raises(NotAccepted) as refused:
-            await approver.studies.refuse(amended.id, "too late")
+            await analyst.stats.cancel(remote.id)
         assert refused.value.outcome.final
 
         def notebook(token):
             with lepton.connect(url, token=token) as blocking:
                 result = blocking.stats.result(remote.id)
             result.save("histogram.html")
-            return result.to_pandas()
+            return result.report.tables
 
-        assert (await asyncio.to_thread(notebook, token_of(member, "root", "admin"))).equals(here.to_pandas())
+        assert await asyncio.to_thread(notebook, token_of(member, "root", "admin")) == here.report.tables
         assert 'class="lepton-report"' in (laptop / "histogram.html").read_text()
         with pytest.raises(Unauthorized, match="expired"):
             await asyncio.to_thread(notebook, token_of(member, "late", "admin", valid_s=-1))
+
+
+async def test_a_second_approver_confirms_remotely(laptop, tmp_path):
+    async with (
+        server(approvals={"people": 2}) as (member, url, local),
+        RemoteMember(url, token=token_of(member, "bea", "approver")) as first,
+        RemoteMember(url, token=token_of(member, "cy", "approver")) as second,
+    ):
+        await register(local, write_table(tmp_path / "patients.csv"))
+        (laptop / "study.toml").write_text((await first.studies.draft(write_table("sample.csv"))).text)
+        study = await local.studies.propose("study.toml")
+
+        assert not (await first.studies.approve(study.id, data_set="patients", comment="checked")).accepted
+        assert [(one["first"], one["comment"]) for one in await second.approvals.list()] == [("bea", "checked")]
+        assert (await second.approvals.confirm(study.id)).accepted
+        assert (await second.studies.get(study.id))["state"] == "active"
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from node.api.session import Question, always_confirm, warn
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
+    from node.api.remote.oversight import RemoteApprovals, RemoteAudit
     from node.api.remote.statistics import RemoteApprovals, RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
 
@@ -126,6 +127,20 @@ class RemoteMember(Member):
         from node.api.remote.training import RemotePrivacy
 
         return RemotePrivacy(self._session)
+
+    @cached_property
+    def approvals(self) -> "RemoteApprovals":
+        """What waits for a second approver."""
+        from node.api.remote.oversight import RemoteApprovals
+
+        return RemoteApprovals(self._session)
+
+    @cached_property
+    def audit(self) -> "RemoteAudit":
+        """The audit trail."""
+        from node.api.remote.oversight import RemoteAudit
+
+        return RemoteAudit(self._session)
 
 
 def _no_daemon(_folder: Path) -> NoReturn:
