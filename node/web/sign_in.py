@@ -179,6 +179,8 @@ def _start_url(page: str) -> str:
 def _landing(url: str) -> Response:
     """Unlike a redirect, this starts a same-site navigation, and is not bound by the policy's `form-action`."""
     return HTMLResponse(
-        '<!doctype html><html lang="en"><title>Lepton</title><link rel="icon" href="/static/icon.svg">'
+        # The proxy would log this page's URL, which may hold a login token, as the next request's referrer.
+        '<!doctype html><html lang="en"><meta name="referrer" content="no-referrer">'
+        '<title>Lepton</title><link rel="icon" href="/static/icon.svg">'
         f'<meta http-equiv="refresh" content="0;url={html.escape(url)}">'
     )
