@@ -14,10 +14,14 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.first_approvals import Decision
 from node.app.folder.oidc_settings import Oidc
-from node.app.folder.settings import Settings
+from node.app.folder.settings import Folder, Network, Settings
+from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.app.folder.users import ROLES, Users
 from node.cli.main import lepton
+from node.operator import OperatorRefusal
+from node.operator.actor import Actor, acting_as
 from node.testing.cluster import Cluster
 from node.web import access_log, oidc, pages, sessions
 from tests.members.test_web import EVIL, Browser, dashboard, served
@@ -220,6 +224,23 @@ async def test_only_an_alias_gives_a_stored_users_name_and_never_their_roles(pro
         assert await who(await sign_in(login, provider)) == "sso:alice analyst"
 
 
+def test_an_alias_does_not_make_a_proposer_or_a_first_approver_another_person(tmp_path):
+    sign_off, users = SignOff(Folder(tmp_path), people=2), Users(Folder(tmp_path))
+    proposed_job, approved_job = (Decision(kind="job", subject=subject, title="heart") for subject in ("aa", "bb"))
+    sign_off.proposers.put(b"\xaa", "sso:u1")
+    with acting_as(Actor("sso:u1", "dashboard")), pytest.raises(AwaitsSecond):
+        sign_off.require(approved_job)
+
+    users.add("alice", ["approver"])
+    users.alias("sso:u1", "alice")
+
+    with acting_as(Actor("alice", "dashboard")):
+        with pytest.raises(OperatorRefusal, match="you proposed this"):
+            sign_off.require(proposed_job)
+        with pytest.raises(AwaitsSecond):
+            sign_off.require(approved_job)
+
+
 async def test_an_analyst_acts_on_a_job_only_while_assigned(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         job, browser = await proposed(member), await sign_in(login, provider, groups=["research"])
@@ -282,7 +303,7 @@ async def test_a_session_expires_and_a_person_has_a_limited_number(provider, mon
         assert await who(browsers[0]) is None
 
 
-async def test_a_provider_that_hangs_or_is_down_does_not_block_links(monkeypatch):
+async def test_a_provider_that_hangs_does_not_block_links(monkeypatch):
     monkeypatch.setattr(oidc, "OPERATIONS_MAX", 1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.setblocking(False)
@@ -295,6 +316,25 @@ async def test_a_provider_that_hangs_or_is_down_does_not_block_links(monkeypatch
             connection.close()
             status, _, text = await waiting
             assert (status, "a request to http://127.0.0.1" in text) == (502, True)
+
+
+async def test_the_provider_is_reached_through_the_members_proxy(tmp_path):
+    for name, secret in (("oidc-secret", SECRET), ("proxy", "user:password")):
+        (tmp_path / name).touch(0o600)
+        (tmp_path / name).write_text(secret)
+    requests = []
+
+    async def refuse(reader, writer):
+        requests.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.close()
+
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as proxy:
+        network = Network(proxy=f"http://127.0.0.1:{proxy.sockets[0].getsockname()[1]}", proxy_credentials_file="proxy")
+        with pytest.raises(oidc.ProviderError, match="failed"):
+            await oidc.Provider(tmp_path, Oidc(issuer="https://sso.invalid", **REQUIRED), network).sign_in_url("/")
+
+    assert requests[0].startswith(b"CONNECT sso.invalid:443 ")
+    assert b"Basic dXNlcjpwYXNzd29yZA==" in requests[0]
 
 
 async def test_a_wrong_set_up_is_explained(provider, monkeypatch):

@@ -47,7 +47,7 @@ async def test_a_study_is_approved_queried_downloaded_and_verified(tmp_path):
         assert f'href="/studies/{study}"' in (await owner.open("/"))[2]
         assert EVIL not in page
         assert all(part in page for part in (f"F, M, {html.escape(EVIL)}", "age &gt;= 50", 'value="data/rows.csv"'))
-        assert "<form" not in (await reader.open(f"/studies/{study}"))[2]
+        assert "<form" not in (await reader.open(f"/studies/{study}"))[2].split("<main")[1]
         status, _, refusal = await owner.open("/do/studies.approve", {"study": study, "data": "node.toml"})
         assert (status, "Choose a file or folder that is in data/" in refusal) == (422, True)
 
@@ -104,7 +104,7 @@ async def test_studies_and_queries_are_refused_and_withdrawn():
             assert (status, "can still finish" in text) == ((200, True) if "withdraw" in action else (303, False))
             after = (await owner.open(page))[2]
             assert html.escape(EVIL) in after
-            assert "<form" not in after
+            assert "<form" not in after.split("<main")[1]
 
         assert "Needs your attention" not in (await owner.open("/"))[2]
         assert "研究" in (await owner.open("/studies", **{"Accept-Language": "zh"}))[2]

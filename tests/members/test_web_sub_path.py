@@ -1,5 +1,6 @@
 """The dashboard under a reverse proxy's sub-path."""
 
+import asyncio
 import html
 import re
 import socket
@@ -7,7 +8,9 @@ from urllib.parse import urljoin, urlsplit
 
 import pytest
 
+import lepton
 from node.app.folder.settings import Web
+from node.app.folder.users import Users
 from node.base.codec import encode
 from node.base.types import OrgId
 from node.ledger.contracts.agreements import Operation, Terms
@@ -76,6 +79,19 @@ async def test_forms_are_accepted_from_the_public_origin_and_on_the_listening_ad
 
         assert (foreign, headers["Location"], direct) == (403, f"{PREFIX}/jobs", 422)
         assert (await browser.open(f"{PREFIX}x/jobs"))[0] != 200
+
+
+async def test_the_client_reaches_the_api_under_the_prefix_and_without_it():
+    async with served(listen=free_address(), url=URL) as (member, login, _):
+        (users := Users(member.folder)).add("sso:a|1", ["analyst"])
+        token = users.issue("sso:a|1", "token", 600)
+
+        def status(url):
+            with lepton.connect(url, token=token) as remote:
+                return remote.status()
+
+        for url in (login.address + PREFIX, login.address):
+            assert (await asyncio.to_thread(status, url))["org"] == "m1"
 
 
 def test_scripts_and_styles_hold_no_absolute_path():

@@ -11,7 +11,7 @@ from typing import Final
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
 from node.app.folder.settings import Folder
-from node.app.folder.users import OWNER
+from node.app.folder.users import OWNER, Users
 from node.operator import AWAITS_SECOND, OperatorRefusal, Outcome
 from node.operator.actor import Actor, caller
 from node.operator.remarks import REMARKS
@@ -42,13 +42,14 @@ class SignOff:
         self.first_approvals = FirstApprovals(folder)
         self.proposers = Proposers(folder)
         self._trail = AuditTrail(folder)
+        self._users = Users(folder)
 
     def require_not_proposer(self, subject: str) -> None:
         """Raises `OperatorRefusal` if the caller proposed this, and may not approve it."""
         actor = caller()
         if not self.needs_two and (actor.is_admin or person_of(actor) == SERVER):
             return
-        if self.proposers.get(subject) == person_of(actor):
+        if self._is_caller(self.proposers.get(subject)):
             others = "two other approvers" if self.needs_two else "another approver"
             shared = "" if person_of(actor) != SERVER else " (all commands and links without a name are one person)"
             raise OperatorRefusal(f"you proposed this{shared}, so you cannot approve it; ask {others}")
@@ -71,11 +72,15 @@ class SignOff:
                 self._trail.require("commented", actor=caller(), **decision.trail_fields, comment=comment)
             if not self.needs_two:
                 return
-            if first is None or not is_same or first.person == person_of(caller()):
+            if first is None or not is_same or self._is_caller(first.person):
                 raise self._store(decision, first, notes)
             self._trail.require("approved-second", actor=caller(), **decision.trail_fields, first=first.name)
         except (OSError, TrailUnwritable) as error:
             raise OperatorRefusal(f"cannot record the approval: {error}") from error
+
+    def _is_caller(self, person: str | None) -> bool:
+        """A name of single sign-on may have become an alias since it was stored."""
+        return person is not None and person_of(caller()) in (person, self._users.resolve(person))
 
     def _store(self, decision: Decision, earlier: FirstApproval | None, notes: Sequence[str]) -> AwaitsSecond:
         actor, comment, remarks = caller(), REMARKS.get().comment, []
