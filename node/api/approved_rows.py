@@ -43,6 +43,7 @@ async def approved_data_of(
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
     from node.app.folder import approved_data
+    from node.edge.vault.exclusions import retired_by
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
     used = [entry["data"] for entry in job["used"].get(org, ())]
@@ -63,6 +64,8 @@ async def approved_data_of(
         if isinstance(selection, approved_data.SelectedDataSet):
             rows = approved_data.decrypted(await session.vault(), selection)
             path = await run_in_thread(lambda: stack.enter_context(rows))
+        elif name := retired_by(folder.vault, selection.commitment):
+            raise InvalidArgument(f"{selection.path} is no longer used, because persons were excluded from {name}")
         else:
             path = folder.root / selection.path
             path = path.resolve() if path.is_dir() else path

@@ -69,7 +69,10 @@ async def exclude(
         for note in (*(matches.notes if matches else ()), *_unmatched_notes(unmatched, len(listed) - len(new))):
             session.say(note)
         words = f"Exclude {counted(len(new), 'id')} from {name}, which removes {counted(rows, 'row')}?"
-        session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(use.effect for use in uses)))
+        effects = [use.effect for use in uses] + ["All members see that there is a new version."] * bool(
+            rows and registered
+        )
+        session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(effects)))
         await run_in_thread(lambda: _stop_uses(vault, folder, name, after, survey, uses))
         fields = {"data": latest.data, "column": column, "ids": len(new), "rows": rows}
         AuditTrail(folder).record("persons-excluded", actor=caller(), **fields, stopped=[use.name for use in uses])
@@ -192,10 +195,11 @@ async def _publish(
     last = max(registered, key=lambda entry: entry.number)
     earlier = vault.records.find(version.name, last.commitment)
     replicas = [] if earlier is None else read_replicas(session, earlier)
+    schema = None if last.description is None else last.description.schema
     try:
         members = await session.require_members(())
         holders = {OrgId(one["holder"]) for one in replicas if one["state"] != "dropped" and one["holder"] in members}
-        new = NewVersion(version.name, version.label, version.purpose, None, last.description.schema, sorted(holders))
+        new = NewVersion(version.name, version.label, version.purpose, None, schema, sorted(holders))
         return await publish_version(session, vault, version, new)
     except OperatorError as error:
         session.say(

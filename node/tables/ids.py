@@ -1,6 +1,5 @@
 """Reads a list of person ids, and finds those persons' rows in a table. Messages may quote ids."""
 
-import csv
 import io
 import re
 from collections.abc import Iterable, Sequence
@@ -50,23 +49,15 @@ def read_ids(path: Path, column: str) -> list[str]:
     if source.kind != "csv":
         return clean_ids(_read_column(source, column, AUTO_DETECT)[1], source.name)
     text = b"".join(piece for piece, _ in text_pieces(source, find_encoding(source))).decode(errors="replace")
-    lines = [line for line in io.StringIO(text, newline=None) if line.strip(BLANKS + "\n\x1a")]
+    lines = [line.strip(BLANKS + SEPARATORS + "\n\x1a") for line in io.StringIO(text, newline=None)]
+    if not any(separator in line for line in lines for separator in SEPARATORS):
+        ids = [line.removeprefix('"').removesuffix('"') for line in lines]
+        return clean_ids((id_ for id_ in ids if not match_names([column], [id_.lstrip("\ufeff")])), source.name)
     try:
-        for separator in SEPARATORS if lines else ():
-            header, *records = csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True)
-            for name in match_names([column], header):
-                at = header.index(name)
-                if any(len(record) <= at or any(record[len(header) :]) for record in records):
-                    raise TableError(f"{source.name} has rows with other cells than its header: write one id per line")
-                return clean_ids((record[at] for record in records), source.name)
-    except csv.Error:
-        # Quotes that don't fit one separator may fit the next.
-        return clean_ids(_read_column(source, column, AUTO_DETECT)[1], source.name)
-    if any(separator in line.strip() for line in lines for separator in SEPARATORS):
-        raise TableError(
-            f"{source.name} has several values on a line: write one id per line, or add the header {column}"
-        )
-    return clean_ids((line.strip().strip('"') for line in lines), source.name)
+        texts = _read_column(source, column, AUTO_DETECT)[1]
+    except TableError as error:
+        raise TableError(f"{error}\nWrite one id on each line, or use a table with the column {column}") from error
+    return clean_ids(texts, source.name)
 
 
 def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:

@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.base.codec import DecodeError, decode, encode
+from pydantic import ConfigDict, TypeAdapter, ValidationError
+
 from node.base.errors import ExplainedError
 from node.base.locks import take_lock
 from node.base.ports import Sealer
@@ -69,6 +70,11 @@ class Exclusions:
         return successor
 
 
+_RECORD = TypeAdapter(
+    tuple[Exclusions], config=ConfigDict(ser_json_bytes="hex", val_json_bytes="hex", defer_build=True)
+)
+
+
 def retired_by(vault: Path, fingerprint: Digest) -> str | None:
     """The data set whose exclusions rule out this version or approved file; None if it may be used."""
     try:
@@ -93,25 +99,29 @@ class ExclusionStore:
 
     def all(self) -> dict[str, Exclusions]:
         """The records by data set."""
-        return {path.stem: self.read(path.stem) for path in sorted(self._folder.glob(f"*{_SUFFIX}"))}
+        names = {path.stem for path in self._folder.glob(f"*{_SUFFIX}")} | self._retiring()
+        return {name: self.read(name) for name in sorted(names)}
 
     def read(self, name: str) -> Exclusions:
         """A data set's record, which is empty if nobody is excluded."""
         path = self._folder / f"{name}{_SUFFIX}"
         try:
-            return decode(Exclusions, self._sealer.open(path.name, path.read_bytes()))
+            return _RECORD.validate_json(self._sealer.open(path.name, path.read_bytes()))[0]
         except FileNotFoundError:
-            if all(marker.read_text() != name for marker in self._folder.glob("retired/[0-9a-f]*")):
+            if name not in self._retiring():
                 return Exclusions()
             problem = "missing"
-        except (DecodeError, ExplainedError):
+        except (ValidationError, ExplainedError):
             problem = "damaged"
-        raise VersionDamaged(f"the list of persons excluded from {name} is {problem}: restore {path} from a backup")
+        raise VersionDamaged(
+            f"the list of persons excluded from {name} is {problem}: restore {path} from a backup. Without one, stop "
+            f"the daemon, delete {self._folder}, and repeat every lepton data exclude"
+        )
 
     def keep(self, name: str, exclusions: Exclusions) -> None:
         """Replace a data set's record. Hold `locked` from reading it until then."""
         path = self._folder / f"{name}{_SUFFIX}"
-        self._write(path, self._sealer.seal(path.name, encode(exclusions)))
+        self._write(path, self._sealer.seal(path.name, _RECORD.dump_json((exclusions,))))
 
     def retire(self, fingerprint: Digest, name: str) -> None:
         """Rule out a version or an approved file for good."""
@@ -135,3 +145,6 @@ class ExclusionStore:
             yield
         finally:
             os.close(lock)
+
+    def _retiring(self) -> set[str]:
+        return {marker.read_text() for marker in self._folder.glob(f"retired/{'[0-9a-f]' * 64}")}

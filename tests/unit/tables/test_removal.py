@@ -1,0 +1,213 @@
+"""Finding persons by their ids, and copying a table without them."""
+
+import datetime
+import io
+from decimal import Decimal
+
+import polars as pl
+import pyarrow as pa
+import pyreadstat
+import pytest
+from pyarrow import parquet
+
+from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as
+from node.tables.ids import find_persons, read_ids
+from node.tables.readstat.stored import METADATA_KEY
+from node.tables.removal import copy_rows, vanishing_values
+
+BIG = 2**53
+
+
+def store(kind, pieces):
+    content = b"".join(pieces)
+    return TableSource("copy", kind, len(content), lambda: io.BytesIO(content))
+
+
+def without(source, ids, *hints):
+    matches = find_persons(source, "id", ids, parse_read_as(hints))
+    return copy_rows(source, matches.numbers[~matches.is_listed], parse_read_as(hints), store)
+
+
+def read(source, *hints, **options):
+    rows = open_rows(source, read_as=parse_read_as(hints), **options)
+    return [row for batch in rows.batches for row in batch.cells.to_pylist()]
+
+
+def text(content, kind="csv"):
+    return store(kind, [content if isinstance(content, bytes) else content.encode()])
+
+
+@pytest.mark.parametrize(
+    ("cells", "ids", "removed"),
+    [
+        (["007", "008", "070"], ["7"], ["007"]),
+        (["7", "8", "70"], ["007", "unknown-1"], ["7"]),
+        (["7", "007", "8", "008"], ["7", "008"], ["7", "008"]),
+        (["123.0", "123", " 123 ", "1230"], ["123"], ["123.0", "123", " 123 "]),
+        (["123", "124"], ["123.0"], ["123"]),
+        (["ab-1", "AB-2", "0"], ["AB-1", "0"], ["ab-1", "0"]),
+        (
+            [str(BIG), str(BIG + 1), str(10**30 + 1), str(10**30)],
+            [str(BIG + 1), str(10**30)],
+            [str(BIG + 1), str(10**30)],
+        ),
+        (["1e+05", "100001"], ["100000"], ["1e+05"]),
+    ],
+)
+def test_ids_match_by_the_rule_for_categories(cells, ids, removed):
+    matches = find_persons(text("id,sex\n" + "".join(f"{cell},F\n" for cell in cells)), "ID", ids)
+
+    assert [cell for cell, is_listed in zip(cells, matches.is_listed, strict=True) if is_listed] == removed
+    assert matches.found == set(ids) - {"unknown-1"}
+
+
+def test_similar_and_missing_ids_that_stay_are_reported():
+    notes = find_persons(text("id,sex\n7,F\n007,M\n,F\n"), "id", ["7"]).notes
+
+    assert "'007'" in notes[0]
+    assert "rows without an id" in notes[1]
+
+
+def test_ids_that_may_have_lost_digits_are_rejected(tmp_path):
+    parquet.write_table(pa.table({"id": [float(BIG), 1.0]}), tmp_path / "rows.parquet")
+
+    for source in (file_source(tmp_path / "rows.parquet"), text("id,sex\n1.23457E+15,F\n2,M\n")):
+        with pytest.raises(TableError, match="lost digits"):
+            find_persons(source, "id", ["1"])
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"007\n12\n",
+        b"\xef\xbb\xbfPatient ID\r\n 007 \r\n\r\n12\r\n007",
+        '"007"\n"12"\n'.encode("utf-16"),
+        b"007\r12\r",
+        b'date;patient_id;note\n2026-01-01;007;"a; b"\n;;\n2026-01-02;12;\n',
+        b'"date","patient_id"\n"2026-01-01","007"\n"2026-01-02","12"\n',
+        b"Opt-outs\n\npatient_id,year\n007,2025\n12,2026\n",
+    ],
+)
+@pytest.mark.parametrize("name", ["ids.txt", "ids", "ids.list"])
+def test_the_list_is_read_in_any_common_form(tmp_path, content, name):
+    (tmp_path / name).write_bytes(content)
+
+    assert read_ids(tmp_path / name, "patient_id") == ["007", "12"]
+
+
+@pytest.mark.parametrize(
+    ("content", "error"),
+    [
+        ("", "no ids"),
+        ("id\n", "no ids"),
+        ("1,2,3\n", "one id"),
+        ("id\n1,2\n", "one id"),
+        ("1.23457E+15\n", "lost digits"),
+    ],
+)
+def test_an_unusable_list_is_rejected(tmp_path, content, error):
+    (tmp_path / "ids.txt").write_text(content)
+
+    with pytest.raises(TableError, match=error):
+        read_ids(tmp_path / "ids.txt", "id")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n"])
+def test_a_text_file_keeps_its_other_bytes_and_its_size(encoding, ending):
+    head, gone = ["id;dose;note", '01;1,50;"two\nlines; ""quoted"""', ""], ['02;2,5;"secret\nnote"']
+    tail = ["03;NA;Zürich", '04;4;5" pipe', "05;5,0;x"]
+    source = text(ending.join([*head, *gone, *tail, "02;7;again"]).encode(encoding))
+
+    copy = without(source, ["2"])
+
+    assert copy.open().read().decode(encoding).rstrip() == ending.join([*head, *tail])
+    assert (copy.kind, copy.size_bytes) == ("csv", source.size_bytes)
+
+
+def test_json_lines_keep_their_text_and_size():
+    lines = [f'{{"id": {BIG + at}, "dose": 1.{at}0, "ok": null}}' for at in range(4)]
+    source = text("\n".join(lines) + "\n", "jsonl")
+
+    copy = without(source, [str(BIG + 1)])
+
+    assert [line.rstrip() for line in copy.open().read().decode().splitlines()] == [lines[0], *lines[2:]]
+    assert copy.size_bytes == source.size_bytes
+
+
+def test_dates_keep_their_order_if_only_a_removed_row_showed_it():
+    source = text("id,seen,dose\n001,01/02/2024,1.234\n002,25/03/2024,1.5\n003,03/04/2024,2.345\n")
+
+    assert read(without(source, ["2"])) == [
+        {"id": "001", "seen": datetime.date(2024, 2, 1), "dose": 1.234},
+        {"id": "003", "seen": datetime.date(2024, 4, 3), "dose": 2.345},
+    ]
+
+
+def test_parquet_keeps_its_values_across_row_groups_and_no_trace_of_the_person(tmp_path):
+    count = 50
+    table = pa.table(
+        {
+            "id": pa.array([f"person-{at % 25}" for at in range(count)]).dictionary_encode(),
+            "key": [BIG + at for at in range(count)],
+            "dose": pa.array([at / 10 for at in range(count)], pa.float32()),
+            "cost": [Decimal(at) / 100 + Decimal("0.00") for at in range(count)],
+            "seen": pa.array(range(count), pa.timestamp("us", "UTC")),
+            "tags": [[at, None] for at in range(count)],
+            "blob": [bytes([255, at]) for at in range(count)],
+        }
+    )
+    parquet.write_table(table, tmp_path / "rows.parquet", row_group_size=7)
+    source = file_source(tmp_path / "rows.parquet")
+
+    copy = without(source, ["person-24"])
+
+    stored = parquet.read_table(copy.open(), read_dictionary=["id"])
+    assert stored.to_pylist() == [row for row in table.to_pylist() if row["id"] != "person-24"]
+    assert "person-24" not in stored["id"].combine_chunks().dictionary.to_pylist()
+    assert copy.size_bytes == source.size_bytes
+    assert (
+        vanishing_values(source, find_persons(source, "id", ["person-24"]).numbers[[24, 49]], parse_read_as([]))["id"]
+        == 1
+    )
+
+
+@pytest.mark.parametrize("kind", ["sav", "dta", "sas7bdat", "xpt"])
+def test_a_statistical_file_keeps_its_labels_codes_and_dates(tmp_path, kind):
+    frame = pl.DataFrame(
+        {
+            "id": [1.0, 2.0, 3.0, 4.0, 5.0],
+            "sex": [1.0, 2.0, 2.0, None, 1.0],
+            "dose": [0.1, 2.0, 3.5, None, 1.0],
+            "seen": [datetime.date(2024, 1, day) for day in range(1, 6)],
+            "city": ["Oslo", "Rome", None, "Lima", "Bern"],
+        }
+    )
+    labels = {"variable_value_labels": {"sex": {1: "Male", 2: "Female"}}} if kind in ("sav", "dta") else {}
+    getattr(pyreadstat, f"write_{kind.replace('xpt', 'xport')}")(frame, tmp_path / f"rows.{kind}", **labels)
+    source = file_source(tmp_path / f"rows.{kind}")
+
+    copy = without(without(source, ["2"]), ["5"])
+
+    for hints, options in [((), {}), (("codes",), {}), ((), {"columns": ["sex"], "texts": {"sex": ["1", "2"]}})]:
+        before = read(source, *hints, **options)
+        assert read(copy, *hints, **options) == [before[0], *before[2:4]]
+    assert parquet.read_table(copy.open())["sex"].to_pylist() == (["Male", "Female", None] if labels else [1, 2, None])
+
+
+@pytest.mark.parametrize("header", [b"", b'["sav", []]', b'["csv", [1]]'])
+def test_damaged_labels_in_parquet_are_an_error(tmp_path, header):
+    parquet.write_table(pa.table({"id": [1]}, metadata={METADATA_KEY: header}), tmp_path / "rows.parquet")
+
+    with pytest.raises(TableError, match="damaged variable labels"):
+        read(file_source(tmp_path / "rows.parquet"))
+
+
+def test_a_workbook_becomes_parquet(tmp_path):
+    with open_writer(tmp_path / "rows.xlsx") as writer:
+        writer.write(pa.record_batch({"id": ["01", "02", "03"], "dose": [1.234, 2.0, None]}))
+
+    assert read(without(file_source(tmp_path / "rows.xlsx"), ["02"])) == [
+        {"id": "01", "dose": 1.234},
+        {"id": "03", "dose": None},
+    ]
