@@ -45,11 +45,12 @@ async def model_file(request: Request, name: str) -> Response:
 
 async def model_card(request: Request) -> Response:
     """The verifiable card of a job's result: `/jobs/ID/card.html`."""
-    return await card_file(request, request.path_params["job"])
+    checked = await require(request, "model_cards.create", {"job": request.path_params["job"]})
+    return await card_file(request, checked["job"])
 
 
 async def card_file(request: Request, job: str) -> Response:
-    """The card of a job's result."""
+    """The card of a job's result. The caller has checked the user's permission."""
     member: Member = request.app.state.member
     async with request.app.state.exports:
         page = await member.model_cards.create(job)

@@ -61,7 +61,7 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (_ALL, ("dispatch",)),
     # The ledger, and this member's status. These change nothing, and return neither data nor model parameters.
     (_ALL, ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources", "pages.members")),
-    (_ALL, ("pages.history", "ledger.prove_transaction", "ledger.audit", "model_cards.create", "member.status")),
+    (_ALL, ("pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
     (_ALL, ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
     (_ALL, ("stats.list", "stats.get", "member.whoami", "calls.wait", "api.document")),
     (Rule(("auditor",)), ("audit.trail", "audit.export")),
@@ -73,7 +73,7 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (Rule(assigned="model"), ("models.download", "models.restore")),
     (Rule(("approver",), "job"), ("jobs.withdraw", "jobs.stop", "programs.get")),
     # This member's own metrics of a job, and the feature importances of its model.
-    (Rule(("viewer", "auditor", "approver"), "job"), ("jobs.metrics",)),
+    (Rule(("viewer", "auditor", "approver"), "job"), ("jobs.metrics", "model_cards.create")),
     # Decisions.
     (_APPROVER, ("member.waiting", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw")),
     (_APPROVER, ("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave")),

@@ -234,6 +234,18 @@ async def test_an_analyst_cannot_use_another_analysts_study(site):
         assert (await net.analyst.call("studies.get"))["used"] == 1
 
 
+async def test_a_result_that_cannot_be_recorded_is_withheld_without_naming_the_cause(site):
+    async with site() as net:
+        await net.study()
+        query, trail = (await net.analyst.call("stats.count"))["id"], net.member.folder.audit
+        trail.rename(trail.with_name("moved"))
+        trail.write_text("")
+
+        status, kind, message = await net.analyst.error("stats.result", query=query)
+        assert (status, kind, "audit" in message) == (500, "ServerError", False)
+        assert (await net.analyst.error("stats.download", query=query, format="csv"))[0] == 503
+
+
 async def test_an_unlisted_query_of_an_analyst_waits_for_an_approver_of_its_own_member(site):
     async with site() as net:
         await net.study(lambda text: re.sub(r"queries = .*", 'queries = ["count"]', text))
@@ -269,7 +281,7 @@ async def test_a_job_waits_for_an_approver_and_only_its_analyst_gets_the_model(s
         assert {each["here"] for each in (*details["figures"], *versions)} == {None}
         assert any(each["here"] for each in await net.approver.call("models.list", job=job))
         assert [entry["fields"]["job"] for entry in net.events("downloaded")] == [job, job]
-        for method in ("jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"):
+        for method in ("jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw", "model_cards.create"):
             assert (await net.other.error(method, job=job[:8]))[0] == 403
         for name in (job, f"{job[:8]}/1"):
             assert (await net.other.error("models.download", model=name))[0] == 403

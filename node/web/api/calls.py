@@ -39,7 +39,7 @@ class Calls:
             return await self.wait(request, token)
         finally:
             if key in self._tasks:
-                task.add_done_callback(lambda _: loop.call_later(KEPT_S, self._tasks.pop, key, None))
+                task.add_done_callback(lambda _: loop.call_later(KEPT_S, self._expire, key))
 
     async def wait(self, request: Request, token: str) -> Response:
         """Return the reply of one of the user's calls, once."""
@@ -59,3 +59,9 @@ class Calls:
         """Cancel all calls."""
         for _, task in self._tasks.values():
             task.cancel()
+
+    def _expire(self, key: tuple[str, str]) -> None:
+        """Drop a reply that nobody fetched. Its background task deletes its temporary file."""
+        _, task = self._tasks.pop(key, (None, None))
+        if task is not None and not task.cancelled() and (cleanup := task.result().background):
+            asyncio.run_coroutine_threadsafe(cleanup(), task.get_loop())
