@@ -3,7 +3,7 @@
 import builtins
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Literal, TypedDict
 
 from node.api.errors import InvalidArgument
@@ -12,7 +12,7 @@ from node.api.studies import Studies
 from node.api.study_choice import first_version
 from node.app.folder import users
 from node.app.folder.login import Login, login_of
-from node.app.folder.settings import Folder
+from node.app.folder.settings import Folder, read_settings
 from node.common.timestamps import iso
 from node.operator import DaemonUnreachable
 
@@ -64,9 +64,12 @@ class Users:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        # Rejects a folder that is not a member's, which would seem to have no users.
-        self._web = session.settings.web
-        self._store = users.Users(Folder(session.folder))
+
+    @cached_property
+    def _store(self) -> users.Users:
+        # Reject a folder that is not a member's, which would seem to have no users.
+        read_settings(self._session.folder)
+        return users.Users(Folder(self._session.folder))
 
     async def list(self) -> builtins.list[ListedUser]:
         """List the users by name."""
@@ -169,14 +172,15 @@ class Users:
 
     async def _login(self, name: str) -> Login:
         """Where a link leads."""
-        if self._web.enabled and self._web.url is not None:
-            return Login(self._web.url)
+        web = self._session.settings.web
+        if web.enabled and web.url is not None:
+            return Login(web.url)
         try:
             # After a crash, the published address is stale.
             await self._session.client.status()
         except DaemonUnreachable as error:
             raise DaemonUnreachable(f"a link for {name} needs the dashboard's address, but {error}") from error
-        if self._web.listen is None:
+        if web.listen is None:
             self._session.say("A restart changes the link's port. To keep it, set listen under [web] in node.toml.")
         return login_of(Folder(self._session.folder))
 

@@ -1,18 +1,24 @@
 """Roles and assignments, with a client that ignores what the pages offer."""
 
 import asyncio
+import json
 import re
 from http.client import HTTPConnection
+
+import pytest
 
 from node.api import Member
 from node.api.http_methods import METHODS
 from node.app.folder.users import ROLES, Users
+from node.testing.cluster import Cluster
 from node.web import actions, pages, permissions, server
+from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, served
 from tests.members.test_web_access import PAGES, proposed, raw, signed_in
 from tests.members.test_web_studies import confirmed, write_genesis
 from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import study_cluster
+from tests.tools.trial_rows import trial_rows, write_trial
 
 FORMS = {
     "viewer": "",
@@ -190,3 +196,23 @@ async def test_losing_a_role_ends_open_streams_and_applies_to_the_session(monkey
             assert b"heart" not in await stream.read()
 
         assert [(await bob.open(*request))[0] for request in (["/"], ["/do/jobs.withdraw", {"job": job}])] == [200, 403]
+
+
+@pytest.mark.slow
+async def test_only_an_assigned_analyst_gets_a_jobs_model_and_exact_metrics(tmp_path):
+    job_file = {"name": "a", "purpose": "tests", "rounds": 2, "recipe": {**RECIPE, "label": "disease"}}
+    (tmp_path / "job.json").write_text(json.dumps(job_file))
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
+        await add_rows(cluster, "m1/trial", write_trial(tmp_path / "table.csv", trial_rows(1)).read_text(), tmp_path)
+        ann, ben = [await signed_in(m1, login, name, roles=["analyst"]) for name in ("ann", "ben")]
+        async with Member(m1.folder.root, say=lambda _: None) as admin:
+            job = (await admin.jobs.propose(tmp_path / "job.json")).id
+            await admin.jobs.approve(job, data_set="trial")
+            await admin.users.assign("ann", jobs=[job])
+        await cluster.until(lambda: m1.up.backend.jobs(None)[0]["state"] == "done", 120)
+
+        for browser, is_assigned in ((ann, True), (ben, False)):
+            page, comparison = [(await browser.open(path))[2] for path in (f"/jobs/{job}", f"/jobs/compare?job={job}")]
+            assert [", this member" in page, "/models/" in page, "local%3A" in comparison] == [is_assigned] * 3
+            async with raw(browser, f"GET /jobs/{job}/models/1") as (status, _):
+                assert status == (200 if is_assigned else 403)
