@@ -12,7 +12,7 @@ from tests.tools.sharing import add_rows
 from tests.tools.study_cluster import study_cluster
 
 ABOUT = {"investigator": "Cardiology group", "ethics_reference": "EC-2026-114", "description": "Weight and illness."}
-STUDY = 'name = "Weight"\npurpose = "research"\nowners = ["m1", "m2"]\nexpires = 2099-01-01\n[columns.weight]\n[columns.age]\n'
+STUDY = 'name = "Weight"\npurpose = "research"\nexpires = 2099-01-01\n[columns.weight]\n[columns.age]\n'
 
 
 @pytest.mark.timeout(900)

@@ -49,7 +49,7 @@ async def test_a_studys_texts_are_confirmed_shown_and_follow_amendments(tmp_path
 
         assert "<b>" not in page
         assert all(text in html.unescape(page) for text in (*ABOUT.values(), "office@m1.example"))
-        assert verify_result(tmp_path / "count.html", member.folder.genesis)
+        assert verify_result(tmp_path / "count.html", genesis=member.folder.genesis)
         assert (await m1.studies.get(kept))["about"] == ABOUT
         assert [question.rows for question in questions] == [(("ethics reference", "EC-2"),)]
         assert ["ethics reference", "EC-2 (was: EC-1)"] in changed["changes"]

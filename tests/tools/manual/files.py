@@ -7,7 +7,6 @@ from pydantic import BaseModel
 from node.analytics.spec import plan
 from node.api import resources
 from node.app.folder import settings
-from node.app.folder.approval_settings import ApprovalSettings
 from node.app.folder.oidc_settings import Oidc
 from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
@@ -30,7 +29,6 @@ PAGES: Mapping[str, Sections] = {
     "node-toml.md": {
         "node.toml": settings.Settings,
         **NODE_TABLES,
-        "`[approvals]`": ApprovalSettings,
         "`[oidc]`": Oidc,
         "`[sources.NAME]`": settings.DatabaseSource,
     },
