@@ -45,4 +45,5 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
         rows += [(kind, f"{one['name']} waits for you: lepton {kind} show {one['id'][:8]}") for one in entries]
     for query in waiting["queries"]:
         rows.append(("query", f"{query['analyst']} waits for you: lepton stats approve {query['id'][:8]}"))
+    rows += [("waiting for a second approver", first["what"]) for first in await client.approvals.list()]
     return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]

@@ -286,7 +286,7 @@ class Approvals:
     ) -> None:
         """Raises `AwaitsSecond`."""
         read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
-        options = [as_options(read_as), *(shlex.quote(f"--accept-range={name}") for name in sorted(accept_range))]
+        options = [as_options(read_as), *(f"--accept-range {shlex.quote(name)}" for name in sorted(accept_range))]
         arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
         # Each attempt has a new salt, so its commitment cannot tell whether the rows are the same.
         content = (await asyncio.to_thread(commit_data, path, "", b"")).commitment if self._sign_off.needs_two else b""

@@ -361,12 +361,8 @@ class JobProposal:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
                 raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
-            exact = replace(
-                exact_options(self.terms.minimum),
-                leaf_hash=LeafHash.BLAKE3,
-                leaf_values_max=LEAF_VALUES_MAX,
-                about=self.options.about,
-            )
+            exact = replace(exact_options(self.terms.minimum), about=self.options.about)
+            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX)
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
             raise JobFileError(
