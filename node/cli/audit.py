@@ -37,7 +37,7 @@ def audit(
     person: Annotated[str | None, typer.Option(help="Only what this person did, asked for or approved.")] = None,
     from_: Annotated[str | None, typer.Option("--from", help="Start at this date or time (UTC).")] = None,
     to: Annotated[str | None, typer.Option("--to", help="End before this date or time (UTC).")] = None,
-    last: Annotated[int, typer.Option(help="How many of the trail's latest entries to show.")] = 200,
+    last: Annotated[int, typer.Option(min=0, max=10_000, help="How many of the trail's latest entries to show.")] = 200,
     trail: Annotated[bool, typer.Option("--trail", help="Show only the trail, without the ledger's report.")] = False,
     csv: Annotated[Path | None, typer.Option(help="Export the trail, with people's names, to this CSV file.")] = None,
     out: Annotated[

@@ -16,7 +16,6 @@ from node.base.no_folder import NO_FOLDER
 from node.cli.basics import CommandError, MemberFolder, json_printed, print_json, sanitize, suggested
 from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
-from node.cli.remote_commands import for_remote_user, needs_server
 
 lepton = typer.Typer(
     name="lepton",
@@ -94,6 +93,8 @@ def options(
 
 def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:
     """Raises `CommandError` unless the command works remotely."""
+    from node.cli.remote_commands import for_remote_user, needs_server
+
     words, root = context.meta[WORDS], cast(RootGroup, context.command)
     if command := needs_server(words, getattr(root.get_command(context, words[0]), "commands", ()), HELP_OPTIONS):
         undo = "omit --remote" if is_option else "unset LEPTON_REMOTE"

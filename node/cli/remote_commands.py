@@ -11,7 +11,6 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("login", "logout", "status", "verify", "audit"), ()),
     "study": ("new", "amend", *_DECISIONS),
     "stats": (*_QUERIES, "show", "cancel", "approve", "refuse"),
-    "approval": ("list", "confirm", "discard"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
     "approval": ("list", "confirm", "discard"),
@@ -19,7 +18,7 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
 }
 """The commands, each with its subcommands. A command that is not listed needs the server."""
 
-_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|approval|job|model|program|approval) (\w+))")
+_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|job|model|program|approval) (\w+))")
 _FILE_APPROVAL: Final = re.compile(r"(lepton (?:study|job) approve \w+) --data FILE")
 
 

@@ -16,7 +16,7 @@ from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
     from node.api.remote.oversight import RemoteApprovals, RemoteAudit
-    from node.api.remote.statistics import RemoteApprovals, RemoteStats, RemoteStudies
+    from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
 
 
@@ -78,13 +78,6 @@ class RemoteMember(Member):
         from node.api.remote.statistics import RemoteStudies
 
         return RemoteStudies(self._session)
-
-    @cached_property
-    def approvals(self) -> "RemoteApprovals":
-        """What waits for a second approver."""
-        from node.api.remote.statistics import RemoteApprovals
-
-        return RemoteApprovals(self._session)
 
     @cached_property
     def stats(self) -> "RemoteStats":

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from node.api.approvals import Approvals
 from node.api.errors import InvalidArgument
 from node.api.remote.forwarding import RemoteSession, remote
 from node.api.session import Question, run_in_thread
@@ -19,11 +18,6 @@ from node.operator import Outcome
 
 _COLUMN_CHANGES = ("k", "levels", "numeric", "missing", "cuts", "time_grids")
 _COHORT_CHANGES = ("cohort", "where", "complete", "exposures")
-
-
-@remote("approvals")
-class RemoteApprovals(Approvals):
-    """The second approval, through the HTTP API."""
 
 
 @remote("stats", inherits=("on_file",))
