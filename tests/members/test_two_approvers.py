@@ -3,6 +3,7 @@
 import json
 import shutil
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 
@@ -20,8 +21,10 @@ from node.ledger.contracts import access, agreements, privacy, sharing, studies,
 from node.ledger.contracts.rules import Deploy
 from node.ledger.contracts.rules.types import Otherwise, Outcome, RuleSet
 from node.ledger.contracts.tasks import RangeId
+from node.ml.ports import LearnerError
 from node.operator import AWAITS_SECOND
 from node.operator.actor import Actor, acting_as
+from tests.members.test_web_jobs import proposed
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.sharing import add_rows, client, say
 from tests.tools.study_cluster import DAY_MS, rows_of, study_cluster, write_rows
@@ -153,6 +156,20 @@ async def test_the_proposer_of_a_job_is_neither_approver_and_the_job_trains_with
         assert first.code == AWAITS_SECOND
         assert "your data is read with --missing weight=999" in second.notes
         assert (await network.ended(job))["state"] == "done"
+
+
+async def test_a_jobs_program_runs_only_after_the_second_approval():
+    async with proposed_study() as (net, m1, _):
+        program = {"kind": "program", "source": "raise SystemError('the program ran')"}
+        job = await proposed(net.cluster["m1"], model=program)
+        await m1.programs.allow(job)
+        learner = net.cluster["m1"].up.backend._approvals._learner
+
+        with patch.object(learner, "call", side_effect=LearnerError("the worker was asked")) as call:
+            first = await by(ANA, m1.jobs.approve(job, "rows.csv"))
+            assert (first.code, call.call_count) == (AWAITS_SECOND, 0)
+            with pytest.raises(DaemonRefused, match="the worker was asked"):
+                await by(BEN, m1.approvals.confirm(job))
 
 
 async def test_with_one_person_only_an_admin_or_the_server_approves_their_own_proposal():
