@@ -11,6 +11,7 @@ from rich.progress import BarColumn, Progress
 
 from node.api import Member
 from node.api.audit_wording import display_text
+from node.app.folder.settings import Folder
 from node.cli.audit_trail import show_integrity, show_trail
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
 from node.cli.common import call_member
@@ -79,7 +80,8 @@ def audit(
     is_proven = out is not None or (not is_trail_only and bool(org or (data and (json or ledger.is_registered(data)))))
     # Raises for an invalid subject before anything is printed.
     parts = _read_ledger(ledger, subject, is_quiet=json) if is_proven else None
-    if parts is None or not (json or out):
+    # A copy of the ledger, without a member's folder around it, has no trail.
+    if parts is None or (not (json or out) and Folder(context.obj.dir).settings.exists()):
         shown = 0 if verify else last
         report = call_member(context.obj, lambda member: member.audit.trail(person=person or "", last=shown, **subject))
         if json:
@@ -130,7 +132,10 @@ def show_audit(report: dict[str, Any]) -> None:
         columns.insert(0, "data")
     # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
     uses = [use for use in report["access"] if report["org"] or use["data"] == report["data"]]
-    print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
+    if uses:
+        print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
+    else:
+        print_text(f"The ledger has no grants for {subject}. A member needs none to approve work on its own data.")
     if any(use["fetched"] for use in uses):
         print_text("A fetch is recorded when it starts, even if nothing was then delivered.")
     print_table(
