@@ -27,6 +27,7 @@ from node.cli.basics import (
 )
 from node.cli.common import call_member, report
 from node.cli.daemon import print_pending_hint, print_truncation_hint
+from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
 from node.cli.transfer import show_downloads
@@ -134,7 +135,7 @@ def exclude(
     name: Name,
     column: Annotated[str, typer.Option(help="The column that identifies persons.")],
     ids: Annotated[Path, typer.Option(help="A file with one id on each line, or a table that has the column.")],
-    read_as: table.ReadAs = None,
+    read_as: ReadAs = None,
     yes: Annotated[bool, typer.Option("--yes", help="Exclude them without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:

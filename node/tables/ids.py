@@ -106,7 +106,7 @@ def _read_column(source: TableSource, column: str, read_as: ReadAs) -> tuple[Num
         raise TableError(f"{source.name} has no column {column}; it has {listed(column_names(source, read_as))}")
     if rows.broken is not None:
         raise TableError(f"{source.name}, row {rows.broken.row}: {rows.broken.reason}")
-    numbers, texts = [], []
+    numbers, texts = [], list[str | None]()
     for batch in rows.batches:
         cells, exact_max = plain(batch.cells[column]), _EXACT_MAX.get(batch.cells[column].type)
         if column in rows.rounded or (exact_max and (pc.max(pc.abs(cells)).as_py() or 0) >= exact_max):

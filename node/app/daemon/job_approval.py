@@ -143,7 +143,8 @@ class Approvals:
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
         hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
-        assert selection.root is not None
+        root = selection.root
+        assert root is not None
         async with self._attempt(job) as deleted:
             try:
                 path = await self._rows.choose(job.id, selection)
@@ -160,7 +161,7 @@ class Approvals:
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
                 await self._rows.release(job.id)
-        return PreparedApproval(Approve(job.id, selection.root, statistics.rows, used), self._notes(statistics, charge))
+        return PreparedApproval(Approve(job.id, root, statistics.rows, used), self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""

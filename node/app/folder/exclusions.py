@@ -7,6 +7,7 @@ import hashlib
 import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 
 from node.app.folder.commitments import FileCommitment, file_commitment, parse_commitment, read_record
@@ -17,6 +18,8 @@ from node.edge.vault import Vault, VaultError, Version
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
+
+DIGESTS_CACHED_MAX = 64
 
 
 def sha256_of(vault: Vault, version: Version) -> Digest:
@@ -77,4 +80,11 @@ def _approved_files(approvals: Path) -> Iterator[FileCommitment]:
 
 
 def _sha256(path: Path) -> Digest:
+    """Cached: a padded version has the size of a retired one, and is checked in every round."""
+    status = path.stat()
+    return _digest(path, (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
+
+
+@lru_cache(DIGESTS_CACHED_MAX)
+def _digest(path: Path, signature: tuple[int, ...]) -> Digest:
     return Digest(bytes.fromhex(digest_of(path)))

@@ -5,9 +5,14 @@ import json
 import numpy as np
 import pytest
 
+from node.learning.data.codes import suspected_codes
 from node.learning.data.examples import read_rows
+from node.learning.data.features import training_data
 from node.learning.data.persons import person_indices, published_count, with_persons, with_unlabelled
 from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.training.model import train
+from tests.unit.learning.training import test_private_persons as private
 
 RECIPE = {
     "label": "ill",
@@ -32,3 +37,27 @@ def test_excluded_rows_are_counted_with_weight_0(tmp_path, unit, count):
     assert published_count(rows) == count
     assert padded.weights.tolist() == [1] * 20 + [0] * 5
     assert (len(np.unique(person_indices(padded))) if unit else padded.count) == count
+
+
+@pytest.mark.parametrize("changes", [{}, private.loading_program()], ids=["columns", "load_data"])
+def test_an_excluded_person_contributes_zero(tmp_path, monkeypatch, changes):
+    monkeypatch.setenv(FILES_VARIABLE, str(tmp_path))
+    table = private.visits()
+    table[:, 3] = 1
+    is_excluded = table[:, 0] == 0
+    path, read_as = private.write(tmp_path / "rows.csv", table[~is_excluded]), [f"zeroed={is_excluded.sum()},1"]
+    preprocessing, base = private.prepared(**changes)
+    recipe = preprocessing.recipe
+
+    rows = with_persons(recipe, read_rows(recipe, path, labelled=True, read_as=read_as), path)
+    padded = with_unlabelled(recipe, rows)
+    options = {"training_round": 1, "stream": "a", "progress": print, "add_noise": False}
+    new, _ = train(
+        preprocessing, base, *training_data(preprocessing, padded), persons=person_indices(padded), **options
+    )
+
+    table[is_excluded, 3] = 0
+    shapes = {tensor.name: tensor.shape for tensor in preprocessing.layout}
+    expected = private.in_plain_pytorch(shapes, np.frombuffer(base, "<f4"), table)
+    np.testing.assert_allclose(np.frombuffer(new, "<f4"), expected, atol=2e-6)
+    assert (published_count(rows), suspected_codes(recipe, rows)) == (private.PERSONS, [])

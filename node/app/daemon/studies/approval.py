@@ -281,11 +281,12 @@ class StudyApprovals:
         """Select exactly the data of an earlier approval."""
         approval = earlier.approval_of(self._org)
         assert approval is not None
-        root = None
+        root: Digest | None = None
         match await asyncio.to_thread(read_selection, self._folder.approvals, earlier.id, approval.data):
             case FileCommitment(path=path):
                 options = replace(options, data=path)
-            case SelectedDataSet(data=data, number=number, root=root):
+            case SelectedDataSet(data=data, number=number, root=selected):
+                root = selected
                 basis = next((used.basis for used in approval.used if used.basis), b"")
                 options = replace(options, data_set=f"{data}@{number}", basis=basis)
             case _:

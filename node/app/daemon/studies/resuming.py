@@ -79,7 +79,7 @@ class Resumptions:
             sign_off.require(decision, (EXPOSURE, *notes, *loaded.notes))
             sign_off.first_approvals.remove(decision)
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
-            await asyncio.to_thread(AuditTrail(self.folder).require, "study-resumed", **fields)
+            await asyncio.to_thread(lambda: AuditTrail(self.folder).require("study-resumed", actor=..., **fields))
             stored = replace(choices, notes=(*notes, *loaded.notes))
             await asyncio.to_thread(self.records.keep_choices, study.id, approval.data, stored)
             # The study stays paused until this write.
