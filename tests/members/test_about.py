@@ -2,6 +2,7 @@
 
 import html
 import json
+import tomllib
 from dataclasses import replace
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from node.api import InvalidArgument, Member, NotAccepted
 from node.api.about import PERMANENT
 from node.api.result_pages import verify_result
-from node.authoring.files.jobfile import JobFileError
+from node.authoring.files.jobfile import JobFile, JobFileError
 from node.authoring.files.studyfile import StudyFileError, read_study_file
 from node.base.types import OrgId
 from node.ledger.contracts import studies, training
@@ -108,3 +109,5 @@ def test_a_file_with_an_invalid_text_names_the_table(tmp_path, line):
     (file := tmp_path / "study.toml").write_text(f"{STUDY}[about]\n{line}\n")
     with pytest.raises(StudyFileError, match="about"):
         read_study_file(file)
+    with pytest.raises(JobFileError, match=r"\[about\]|`contact`"):
+        JobFile.read(file, job_of(LOGISTIC, **tomllib.loads(f"[about]\n{line}")))

@@ -4,6 +4,7 @@ from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails
 
+from node.authoring.files.about_table import AboutTable
 from node.authoring.files.protection_tables import explain_unknown
 from node.base.errors import LISTED_ERRORS_MAX
 
@@ -12,6 +13,7 @@ _SHAPES = {
     "recipe": "be a table",
     "participants": "be a list of organisations",
     "aggregation": 'be a table, such as [aggregation] with secure = "auto"',
+    "about": 'be a table, such as [about] with ethics_reference = "EC-114"',
     "privacy": "be a table, such as [privacy] with epsilon = 4",
 }
 
@@ -28,6 +30,8 @@ def explain_fields(model: type[BaseModel], error: ValidationError) -> str:
 def _explain(model: type[BaseModel], fault: ErrorDetails) -> str:
     message = fault["msg"].removeprefix("Value error, ")
     match fault["loc"], fault["type"]:
+        case ("about", str(key)), "extra_forbidden":
+            return f"invalid [about]: unknown key `{key}`; its keys are {', '.join(AboutTable.model_fields)}"
         case (str(table), str(key)), "extra_forbidden":
             return explain_unknown(table, key)
         case (str(table), str(key)), "missing":

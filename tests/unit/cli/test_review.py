@@ -110,6 +110,7 @@ def test_review_escapes_invisible_characters_in_a_result(tmp_path):
 
 
 def test_a_prefix_does_not_release_a_task_that_replaced_the_reviewed_one(tmp_path):
+    Folder(tmp_path).settings.write_text('org = "ada"\nlisten = "127.0.0.1:1"\n')
     tasks = Member(tmp_path).tasks
     TaskStore(Folder(tmp_path).tasks).forget_run(hold(tmp_path, FIRST, "reviewed"))
     hold(tmp_path, SECOND, "never reviewed")

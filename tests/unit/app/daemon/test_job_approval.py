@@ -39,7 +39,7 @@ def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
     unset = dict.fromkeys(("privacy_cost", "privacy_unit", "current", "study", "stops_after"))
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": ()}
-    return SimpleNamespace(id=JOB, terms=terms, active=True, exact=False, **proposal, **unset)
+    return SimpleNamespace(id=JOB, name="job", terms=terms, active=True, exact=False, **proposal, **unset)
 
 
 class Desk:
