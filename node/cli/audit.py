@@ -77,11 +77,14 @@ def audit(
         if not (json or verify):
             return
     ledger = Member(context.obj.dir).ledger
-    is_proven = out is not None or (not is_trail_only and bool(org or (data and (json or ledger.is_registered(data)))))
+    # A copy of the ledger, without a member's folder around it, has no trail.
+    shows_trail = not (json or out) and Folder(context.obj.dir).settings.exists()
+    is_proven = out is not None or (
+        not is_trail_only and bool(org or (data and (not shows_trail or ledger.is_registered(data))))
+    )
     # Raises for an invalid subject before anything is printed.
     parts = _read_ledger(ledger, subject, is_quiet=json) if is_proven else None
-    # A copy of the ledger, without a member's folder around it, has no trail.
-    if parts is None or (not (json or out) and Folder(context.obj.dir).settings.exists()):
+    if parts is None or shows_trail:
         shown = 0 if verify else last
         report = call_member(context.obj, lambda member: member.audit.trail(person=person or "", last=shown, **subject))
         if json:

@@ -32,7 +32,9 @@ def show_integrity(report: "AuditReport") -> None:
     """Print whether the hash chain is intact, and which periods it may not cover."""
     for text in (*report["damage"], *report["notes"]):
         print_text(sanitize(f"WARNING: {text}", keep_newlines=False))
-    if not report["damage"]:
+    if not report["head"].strip("0"):
+        print_text("WARNING: The trail has no entries of its own: this release has not run here, or it was deleted.")
+    elif not report["damage"]:
         print_text(f"The trail's hash chain is intact. Its last entry has the SHA-256 {report['head']}")
 
 

@@ -77,6 +77,29 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         assert known == [("study-approved", "", "ledger"), *[("query-answered", "", "ledger")] * 2]
 
 
+async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepted_it(tmp_path):
+    async with study_cluster(2, analyst=False) as bench, client(bench.cluster["m2"], say=print) as member:
+        owner = bench.cluster["m2"]
+        use_held_keys(member, owner)
+        header, *rows = (owner.folder.root / "rows.csv").read_text().splitlines()
+        table = f"id,{header}\n" + "".join(f"p{at},{row}\n" for at, row in enumerate(rows))
+        await add_rows(bench.cluster, "m2/rows", table, tmp_path)
+        study = (await bench.propose()).hex()
+        await bench.approve("m1")
+        with acting_as(ANN):
+            await bench.approve("m2", "", data_set="m2/rows")
+        await bench.run()
+
+        (tmp_path / "ids.txt").write_text("p7\n")
+        await member.data.exclude("rows", column="id", ids=tmp_path / "ids.txt")
+        with acting_as(BOB):
+            await member.studies.approve(study)
+        await bench.run()
+
+        uses = [(use["version"], use["approved_by"]) for use in await entries(owner, "query-answered")]
+        assert uses == [("1", ["annika"]), ("2", ["annika", "bobby"])]
+
+
 async def test_a_job_is_recorded_once_despite_a_restart(tmp_path):
     async with tree_members(tmp_path, members=2, rows=100) as network:
         owner = network.cluster["m2"]

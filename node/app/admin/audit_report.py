@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.app.admin.audit_history import history
-from node.app.folder.audit_facts import Facts
+from node.app.folder.audit_facts import Facts, resumption_id
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
@@ -36,6 +36,7 @@ _APPROVALS: Final = {
 }
 """For each event that permits uses, the field with the id that they name as their `basis`."""
 _PROPOSALS: Final = ("query-asked", "job-proposed", "task-proposed")
+_INDEXED: Final = (b'"lost": ', b'"restored"', b'"approved-second"', b'"study-resumed"')
 _REF: Final = re.compile(rb'"ref": "([0-9a-f]+)"')
 
 
@@ -73,7 +74,9 @@ class Report:
         self._first_approvers: dict[tuple[str, str], str] = {}
         self._proposers: dict[str, tuple[str, str]] = {}
         self._unrecorded = defaultdict[str, list[Record]](list)
-        for time_ms, (event, fields) in () if ledger is None else history(Facts(org, folder, ledger), ledger):
+        for time_ms, (event, fields) in (
+            () if ledger is None else history(Facts(org, folder, ledger, is_past=True), ledger)
+        ):
             plain = json.loads(json.dumps(fields, default=bytes.hex))
             self._unrecorded[fields["ref"]].append(Record(time_ms, event, plain, source="ledger"))
         for path in AuditTrail(folder).files():
@@ -115,7 +118,7 @@ class Report:
             self.head = link(line)
             # Most lines are uses, which needn't be parsed yet.
             is_call = b'"attempt": ' in line
-            is_indexed = is_call or b'"lost": ' in line or b'"restored"' in line or b'"approved-second"' in line
+            is_indexed = is_call or any(map(line.__contains__, _INDEXED))
             if is_indexed and (record := _parse(line)) is not None:
                 self._index(record)
             if not is_call and (ref := _REF.search(line)):
@@ -135,6 +138,9 @@ class Report:
         decision = record.person, str(fields.get("query") or fields.get("job") or fields.get("study"))
         if record.event == "approved-second":
             self._first_approvers[decision] = str(fields.get("first"))
+        elif record.event == "study-resumed":
+            names = filter(None, (self._first_approvers.pop(decision, ""), record.person))
+            self._approvers[resumption_id(fields.get("study"), fields.get("version"))] |= dict.fromkeys(names)
         elif record.event != "outcome" and attempt:
             self._attempts[attempt] = record
             record.approved_by = list(filter(None, [self._first_approvers.pop(decision, "")]))

@@ -91,6 +91,8 @@ class Facts:
     org: OrgId
     folder: Folder
     state: StateReader
+    is_past: bool = False
+    """Whether the facts are derived afterwards, when an approval's record may have changed."""
 
     def call(self, contract: str, method: str, payload: bytes) -> Fact:
         """A transaction of this member, which may be malformed."""
@@ -114,7 +116,9 @@ class Facts:
 
     def query(self, query: JobView) -> Fact:
         """A query that reads this member's data."""
-        return Fact("query-answered", {"ref": query.id.hex(), **self._job(query), "basis": [query.study, query.id]})
+        fields = self._job(query)
+        basis = [query.study, resumption_id(fields["study"].hex(), fields.get("version")), query.id]
+        return Fact("query-answered", {"ref": query.id.hex(), **fields, "basis": basis})
 
     def job(self, job: JobView) -> Fact:
         """A job that trains on this member's data."""
@@ -141,6 +145,10 @@ class Facts:
         fields: Fields = {"fingerprint": approval.data}
         with suppress(LearnerError, OSError):
             selection = read_selection(self.folder.approvals, id_, approval.data)
+            if isinstance(selection, SelectedDataSet) and selection.root not in (None, approval.data):
+                # The study has resumed on a version without excluded persons, and the ledger doesn't say when.
+                current = {} if self.is_past else {"version": selection.number, "fingerprint": selection.root}
+                return {"data": selection.data, **current}
             if isinstance(selection, SelectedDataSet):
                 fields |= {"data": selection.data, "version": selection.number}
             elif selection is not None:
@@ -204,6 +212,11 @@ class Facts:
 
     def _own_approval(self, job: JobView | None) -> training.Approval | None:
         return next((approval for approval in (job.approvals if job else ()) if approval.org == self.org), None)
+
+
+def resumption_id(study: object, version: object) -> str:
+    """The `basis` of a study's queries on the version with which it was resumed."""
+    return f"{study}@{version}"
 
 
 def _question(recipe: bytes) -> str:

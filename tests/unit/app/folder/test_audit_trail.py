@@ -108,6 +108,17 @@ async def test_a_clock_that_was_set_back_keeps_the_chain(trail):
     assert (len(trail.files()), (await member_of(trail).audit.trail())["damage"]) == (1, [])
 
 
+async def test_a_use_names_both_approvers_but_nobody_whose_approval_was_rejected(trail):
+    trail.record("study-approved", actor=Actor("eve", "api"), attempt="1", study="ab")
+    trail.record("outcome", attempt="1", result="rejected: too late")
+    trail.record("approved-second", actor=ANN, study="ab", first="bob")
+    trail.record("study-approved", actor=ANN, attempt="2", study="ab")
+    trail.record("outcome", attempt="2", result="accepted")
+    trail.record("query-answered", basis=["ab"])
+
+    assert (await member_of(trail).audit.trail())["summary"][0]["approved_by"] == ["ann", "bob"]
+
+
 def test_fields_are_bounded(trail):
     trail.record("e" * 10**5, text="x" * 10**6, items=[["y" * 10**4]] * 10**3, **{f"f{at}": at for at in range(999)})
 
