@@ -6,7 +6,7 @@ import io
 import shutil
 import sqlite3
 import statistics
-from contextlib import asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 
 import pytest
 from pyarrow import parquet
@@ -14,6 +14,8 @@ from pyarrow import parquet
 from node.analytics.data import row_sets
 from node.analytics.spec.descriptive import Table1
 from node.api import DaemonRefused, Member
+from node.api.remote import Forbidden, RemoteMember
+from node.api.validation import validation_query
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import sha256_of
 from node.app.folder.settings import Settings, write_settings
@@ -21,18 +23,24 @@ from node.app.folder.study_records import StudyRecords
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import LinkError
+from node.edge.vault import open_source
 from node.engine.exchange.requests import ask_for
 from node.engine.transfer.requests import ChunksRequest, DigestsRequest, EnvelopeRequest, Fetching
-from node.ledger.contracts import sharing, training
+from node.ledger.contracts import sharing, tasks, training
 from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
+from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
 from tests.members import test_person_budgets as budgets
+from tests.members import test_validation as validation
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed
+from tests.tools.remote_user import token_of
 from tests.tools.sharing import add_rows, client, fetched, grant, held_vault, use_held_keys
 from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members
+
+pytestmark = pytest.mark.slow
 
 DATA = "m2/rows"
 DESCRIPTION = {"label": "Rows", "purpose": "tests"}
@@ -194,6 +202,82 @@ async def test_the_dashboard_lists_and_resumes_a_paused_study(tmp_path):
             assert "can expose" in await confirmed(browser, "studies.approve", {"study": study})
 
         assert (await bench.run())["result"]["rows"] == 58
+
+
+async def test_resuming_through_the_api_needs_two_approvers(tmp_path):
+    async with study_cluster(1, settings={"approvals": {"people": 2}}) as bench:
+        await add_rows(bench.cluster, "m1/rows", table("m1"), tmp_path)
+        study = (await bench.propose()).hex()
+        async with dashboard(bench.cluster) as (m1, login, _), AsyncExitStack() as stack:
+            ana, bea, cem = [
+                await stack.enter_async_context(RemoteMember(login.address, token=token_of(m1, name, role)))
+                for name, role in (("ana", "analyst"), ("bea", "approver"), ("cem", "approver"))
+            ]
+            for approver in (bea, cem):
+                await approver.studies.approve(study, data_set="rows")
+            await bench.cluster.until_height(m1.height)
+            use_held_keys(local := await stack.enter_async_context(Member(m1.folder.root, say=print)), m1)
+
+            for person in (3, 4):
+                await local.data.exclude("rows", column="id", ids=[person])
+                with pytest.raises(Forbidden):
+                    await ana.studies.approve(study)
+                assert (await bea.studies.approve(study)).code == AWAITS_SECOND
+                assert (await cem.studies.get(study))["paused"]
+                assert (await bench.ended(await bench.ask()))["state"] == "refused"
+                assert (await cem.studies.approve(study)).accepted
+
+        assert (await bench.run())["result"]["rows"] == 56
+
+
+async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
+    async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        (m2.folder.root / "own.csv").write_text(table())
+        study = (await bench.propose()).hex()
+        await bench.approve("m1")
+        await bench.approve("m2", "own.csv")
+        await bench.run()
+        held_vault(m2).add(open_source(m2.folder.root / "own.csv"), "rows", **DESCRIPTION, now_ms=1)
+        await bench.cluster.kill("m1")
+
+        await member.data.exclude("rows", column="id", ids=[3])
+
+        assert (await member.studies.get(study))["paused"]
+        await bench.cluster.until(lambda: not m2.up.studies.data.workers)
+        assert (await member.studies.approve(study)).accepted
+
+
+async def test_the_held_out_rows_of_a_job_are_no_longer_used():
+    async with study_cluster() as bench, owner(m2 := bench.cluster["m2"]) as member:
+        job = await validation.train(bench)
+        await bench.start(kinds=("validate",))
+        await member.data.add(file := m2.folder.root / "job.csv", "rows", **DESCRIPTION)
+
+        await member.data.exclude("rows", column="age", ids=[file.read_text().split()[1].partition(",")[0]])
+
+        assert (await bench.ended(await bench.ask(validation_query(job))))["reason"].startswith("m2 refused")
+        with pytest.raises(ExplainedError, match="persons were excluded"):
+            await member.models.evaluate(job["id"])
+
+
+async def test_a_task_runs_only_on_the_new_version(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as requester:
+        await add_rows(cluster, DATA, table(), tmp_path)
+        await grant(cluster, DATA, "m1", Operation.STATISTICS)
+        (file := tmp_path / "task.toml").write_text(f'program = "statistics"\npurpose = "tests"\ndata = ["{DATA}"]\n')
+
+        async def why_stopped_later():
+            await cluster.until_height((outcome := await requester.tasks.run(file)).height)
+            task = tasks.task(view(cluster["m2"].up.store.state, tasks.NAME), outcome.transaction)
+            return lambda: cluster["m2"].up._gate.why_not_task(task)
+
+        earlier = await why_stopped_later()
+        assert earlier() is None
+        async with owner(cluster["m2"]) as member:
+            await cluster.until_height((await member.data.exclude("rows", column="id", ids=[3])).outcome.height)
+
+        assert "no longer in use" in earlier()
+        assert (await why_stopped_later())() is None
 
 
 async def test_nothing_of_an_earlier_version_is_served_although_the_ledger_lacks_the_new_one(tmp_path):
