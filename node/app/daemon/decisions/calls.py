@@ -168,6 +168,9 @@ def _larger_budget(state: StateReader, call: privacy.SetBudget, unit: str | None
     old = privacy.budget(state, call.data)
     if old is None or (call.limit <= old.limit and unit == privacy.unit_of(state, call.data)):
         return None
-    before, after = (f"ε = {epsilon_of(min(limit, privacy.LIMIT_MAX)):.3g}" for limit in (old.limit, call.limit))
+    if not 1 <= call.limit <= privacy.LIMIT_MAX:
+        # The ledger refuses it.
+        return None
+    before, after = (f"ε = {epsilon_of(limit):.3g}" for limit in (old.limit, call.limit))
     terms = (("data", call.data), ("budget", f"{after} per {unit or 'row'} instead of {before}, at the default δ"))
     return "budget", "change of a privacy budget", terms

@@ -56,6 +56,9 @@ class Desk:
         self.outside: dict[str, str] = {}
         """What the learning process answers."""
 
+    def require_usable(self, version: Any) -> None:
+        """No persons were excluded."""
+
     def records_of(self, data: str) -> tuple[Any, str]:
         return SimpleNamespace(versions=lambda name: [self.kept]), data
 

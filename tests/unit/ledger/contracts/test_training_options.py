@@ -6,6 +6,7 @@ import pytest
 
 from node.base.codec import encode
 from node.ledger.contracts import training as t
+from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training.options import NAMED_TERMS_MAX, TERM_BYTES_MAX, parse_options
 from node.testing.contract_bench import ContractBench
@@ -36,8 +37,10 @@ def test_a_job_has_the_proposed_options(options):
 def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
     options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
+    options = replace(options, about=About(contact="a"))
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
+        "about": f"01{0:08x}{1:08x}61{0:08x}{0:08x}",
         "aggregation": f"0101{0:016x}{32:016x}{10**9:016x}{0:016x}",
         "exact": "01",
         "holds_out": "01",
