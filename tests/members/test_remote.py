@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from typer.testing import CliRunner
 
 import lepton
 from node.api import InvalidArgument, Member, NotAccepted, QueryBlocked
@@ -20,6 +21,7 @@ from node.app.folder.users import Users
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.authoring.drafts.script import draft_script
 from node.base.errors import ExplainedError
+from node.cli.main import lepton as cli
 from node.learning.spec.modelfile import write_start
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
@@ -221,6 +223,48 @@ async def test_a_table_job_is_drafted_trained_and_used_from_the_command_line(lap
         assert "this exact model file" in await command(*verify)
         expected = await local.models.predict(job, laptop / "sample.csv")
         assert json.loads((laptop / "predictions.json").read_text()) == pytest.approx(expected.answers)
+
+
+@pytest.mark.slow
+async def test_the_other_commands_work_without_a_folder(laptop, tmp_path):
+    async with server() as (member, url, local):
+        await register(local, write_table(tmp_path / "patients.csv"))
+        ana, bea = token_of(member, "ana", "analyst"), token_of(member, "bea", "approver")
+
+        async def run(line, token=ana):
+            words, environment = ["--remote", url, *shlex.split(line)], {"LEPTON_TOKEN": token}
+            result = await asyncio.to_thread(CliRunner().invoke, cli, words, env=environment, catch_exceptions=False)
+            assert result.exit_code == 0, result.output
+            return result.stdout
+
+        async def proposed(line):
+            # The daemon logs to the same stream.
+            return re.search(r'"transaction": "(\w+)"', await run(f"{line} --json"))[1]
+
+        await run(f"job new {write_table('sample.csv')} --label disease --model trees")
+        await run(f"job withdraw {await proposed('job propose job.toml')}")
+        await run(f"job refuse {await proposed('job propose job.toml')} --why no", bea)
+        job = await proposed("job propose job.toml --rounds 2")
+        await run(f"job approve {job} --dataset patients --yes", bea)
+        await run(f"job watch {job} --json")
+        await run(f"job compare {job} {await proposed(f'job continue {job} --rounds 1')}")
+        assert "contributors" in await run(f"model show {job}")
+        assert "AUC" in await run(f"model evaluate {job} --data sample.csv")
+        await run(f"model features {job} --data sample.csv --out features.parquet")
+        with pytest.raises(InvalidArgument, match="--data FILE"):
+            await run(f"model evaluate {job}")
+        with pytest.raises(InvalidArgument, match="no such file on this machine"):
+            await run(f"model predict {job} --data patients")
+
+        await run("study new sample.csv")
+        await run(f"study refuse {await proposed('study propose study.toml')} --why no", bea)
+        study = await proposed("study propose study.toml")
+        await run(f"study show {study} --out edited.toml")
+        amended = await proposed(f"study amend {study} --file edited.toml --cohort older --where 'age >= 50'")
+        await run(f"study approve {amended} --dataset patients --yes", bea)
+        assert '"rows": 120' in await run("stats count --cohort older --out count.xlsx --json")
+        assert '"rows": 240' in await run("stats count --data sample.csv --json")
+        await run(f"study withdraw {amended}", bea)
 
 
 async def test_an_uploaded_proposal_is_hostile_input(laptop):
