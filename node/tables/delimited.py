@@ -152,6 +152,8 @@ def _batches(
             raise TableError(f"{name}, row {rows_before}: {OPEN_QUOTE}")
         has_breaks = b'"' in rows and rows.count(b"\n") >= count + rows.endswith(b"\n")
         doubts = _swallowed_rows(table, numbers, separator) if has_breaks else {}
+        if not doubts and b'\\"' in rows and re.search(rb'\\"\w', rows):
+            doubts[""] = 'text may be misread: the file has \\" for a quote, where CSV needs two quotes'
         yield Batch(numbers, table, broken.drain(), bytes_read, doubts=doubts)
 
 

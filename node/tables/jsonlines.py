@@ -1,6 +1,7 @@
 """Reads JSON Lines files, in which each line is an object holding one row."""
 
 import json
+import re
 from collections.abc import Container, Iterator
 from typing import Any, BinaryIO
 
@@ -19,6 +20,7 @@ from node.tables.sources import TableSource
 
 SAMPLE_LINES = 1_000
 """The table's columns are the keys seen in this many leading lines."""
+_KEY_END = re.compile(rb'"\s*:')
 
 
 def read_json_lines(source: TableSource) -> RawTable:
@@ -116,15 +118,22 @@ def _text_row(names: dict[str, None], line: bytes, number: int, broken: BrokenRo
     if not isinstance(row, dict):
         reason = "not a JSON object"
     elif not row.keys() <= names.keys():
-        reason = f"a key that none of the first {SAMPLE_LINES} rows has"
+        reason = f"a key that none of the first {SAMPLE_LINES} rows has (add it to the first row, as null)"
     elif any(isinstance(value, list | dict) for value in row.values()):
         reason = "a list or object instead of a single value"
     elif not _is_valid_unicode(line, row):
         reason = "text that is truncated in the middle of a character"
+    elif line.count(b":") > len(row) and _has_repeated_key(line, len(row)):
+        reason = "the same key twice"
     if reason is not None:
         broken.add(BrokenRow(number, reason))
         return None
     return {name: _text(value) for name, value in row.items()}
+
+
+def _has_repeated_key(line: bytes, keys: int) -> bool:
+    """Most colons are in times, so those after a quote are counted before the line is parsed again."""
+    return len(_KEY_END.findall(line)) > keys and len(json.loads(line, object_pairs_hook=list)) > keys
 
 
 def _text(value: Any) -> str | None:

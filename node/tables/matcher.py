@@ -241,6 +241,20 @@ def merged_spellings(counts: Counter[str], markers: Collection[str] = ()) -> Cou
     return merged
 
 
+def merged_truths(counts: Counter[str], markers: Collection[str] = ()) -> Counter[str]:
+    """Make `no` and `yes` of a column that spells them in several ways, if `Matcher` then accepts those spellings."""
+    names = {
+        text: ("no", "yes")[_TRUTHS[fold(text)]] for text in counts if text not in markers and fold(text) in _TRUTHS
+    }
+    others = [text for text in counts if text not in names and text not in markers]
+    if len(names) <= 2 or not _yes_no_aliases([*set(names.values()), *others]):
+        return counts
+    merged: Counter[str] = Counter()
+    for text, rows in counts.items():
+        merged[names.get(text, text)] += rows
+    return merged
+
+
 def _is_word(text: str) -> bool:
     """Whether a text is written as words are, so that its case means nothing."""
     has_usual_case = text in (text.lower(), text.upper(), text.title(), text.capitalize())

@@ -32,12 +32,13 @@ _BUFFER_BYTES = 1 << 16
 """For each column."""
 _READ_BYTES = 64 << 20
 """What one read may decode to, at worst."""
+_TICKS_PER_SECOND = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
 _INDEX = "__index_level_0__"
 """What pandas calls an index without a name."""
 
 
-def read_parquet(source: TableSource, *, keeps_empty: bool = False) -> RawTable:
-    """Open a Parquet file. Empty text is missing, as in a CSV file, unless `keeps_empty`. Raises `TableError`."""
+def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
+    """Open a Parquet file. Unless `is_legacy`, empty text is missing and durations are seconds. Raises `TableError`."""
     with _opened(source) as table:
         require_shape(columns=table.metadata.num_columns)
         names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
@@ -47,7 +48,7 @@ def read_parquet(source: TableSource, *, keeps_empty: bool = False) -> RawTable:
 
     def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:
         for batch in _batches(source, part, read_rows(part)):
-            yield batch if keeps_empty else _without_empty_text(batch)
+            yield batch if is_legacy else _as_in_other_formats(batch)
 
     def select(part: tuple[str, ...]) -> RawTable:
         return RawTable(part, lambda: batches(part))
@@ -55,14 +56,17 @@ def read_parquet(source: TableSource, *, keeps_empty: bool = False) -> RawTable:
     return RawTable(names, lambda: batches(None), notes, index_column=index, select=select, metadata=metadata)
 
 
-def _without_empty_text(batch: Batch) -> Batch:
-    def column(cells: Any) -> Any:
+def _as_in_other_formats(batch: Batch) -> Batch:
+    columns, names, doubts = batch.cells.columns, batch.cells.schema.names, {}
+    for at, cells in enumerate(columns):
         if pa.types.is_string(cells.type) and pc.min(pc.binary_length(cells)).as_py() == 0:
-            return pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells)
-        return cells
-
-    columns = [column(cells) for cells in batch.cells.columns]
-    return replace(batch, cells=pa.RecordBatch.from_arrays(columns, schema=batch.cells.schema)) if columns else batch
+            columns[at] = pc.if_else(pc.equal(cells, ""), pa.scalar(None, pa.string()), cells)
+        elif pa.types.is_duration(cells.type):
+            # Each writer chooses its own unit.
+            ticks = cells.view(pa.int64()).cast(pa.float64(), safe=False)
+            columns[at] = pc.divide(ticks, _TICKS_PER_SECOND[cells.type.unit])
+            doubts[names[at]] = f"the durations in {names[at]} are read as seconds"
+    return replace(batch, cells=pa.RecordBatch.from_arrays(columns, names=names), doubts=doubts) if columns else batch
 
 
 @contextmanager

@@ -190,7 +190,7 @@ def _read(
         case kind if kind in STATISTICAL_KINDS:
             table = read_statistical_file(source, read_as, texts, numbers)
         case _:
-            table = read_parquet(source, keeps_empty=read_as.is_legacy)
+            table = read_parquet(source, is_legacy=read_as.is_legacy)
             if METADATA_KEY in table.metadata:
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)

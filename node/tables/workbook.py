@@ -61,7 +61,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     notes = []
     if len(book.sheets) > 1:
         notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
-    if any(each.first > layout.header_index + 1 for each in merged):
+    if any(each.last > each.first > layout.header_index + 1 for each in merged):
         notes.append("the value of a merged cell is repeated in each row that it spans")
     return RawTable(
         layout.names,

@@ -63,7 +63,7 @@ from node.tables import (
 from node.tables.checkboxes import count_marks, is_checkbox
 from node.tables.compact_dates import date_layout
 from node.tables.identifiers import MEASUREMENT_WORDS, is_named_as_count, why_code, why_identifier
-from node.tables.matcher import cell_texts, merged_spellings
+from node.tables.matcher import cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
@@ -394,7 +394,8 @@ def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
         return Counter(), Counter()
     texts = [text or "" for text in cell_texts(values.field("values"))]
     counts = Counter(dict(zip(texts, values.field("counts").to_pylist(), strict=True)))
-    counts = merged_spellings(counts, list(filter(is_marker, texts)))
+    marker_texts = list(filter(is_marker, texts))
+    counts = merged_truths(merged_spellings(counts, marker_texts), marker_texts)
     markers = Counter({text: rows for text, rows in counts.items() if is_marker(text)})
     if "-" in markers and "+" in counts:
         del markers["-"]

@@ -56,6 +56,7 @@ _SAS_OTHERS: Final = (
     "NL(NUM|MNY|MNI|MNL|PCT|BEST)[A-Z]*|[$](|F|CHAR|UPCASE|QUOTE|VARYING|ASCII|HEX)"
 )
 """Built-in formats that leave the meaning of a value unchanged."""
+_YEAR_MICROSECONDS: Final = 366 * 86_400 * 10**6
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,11 +103,12 @@ def is_in_range(numbers: Any, format_: DateFormat) -> bool:
 def as_iso_text(numbers: Any, format_: DateFormat) -> Any:
     """Write numbers as dates or times. One that is out of range stays a number, for the caller to report."""
     microseconds, is_valid = _microseconds(numbers, format_)
+    instants = pa.array(format_.epoch + microseconds.astype("timedelta64[us]"))
+    texts = (instants.cast(pa.date32(), safe=False) if format_.kind == "date" else instants).cast(pa.string())
     if format_.kind == "time":
-        texts = _durations(microseconds)
-    else:
-        instants = pa.array(format_.epoch + microseconds.astype("timedelta64[us]"))
-        texts = (instants.cast(pa.date32(), safe=False) if format_.kind == "date" else instants).cast(pa.string())
+        # Stata shows the time of day of a full date with the same formats.
+        has_date = (np.abs(microseconds) > _YEAR_MICROSECONDS) & format_.unit.endswith("millisecond")
+        texts = pc.if_else(has_date, texts, _durations(microseconds))
     if format_.kind != "date":
         texts = pc.utf8_rtrim(pc.utf8_rtrim(texts, "0"), ".")
     return pc.if_else(is_valid, texts, numbers.cast(pa.string()))

@@ -5,15 +5,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+import numpy as np
 from openpyxl.utils.cell import column_index_from_string
 
-from node.base.file_limits import MERGED_RANGES_MAX, OversizedError
+from node.base.file_limits import MERGED_RANGES_MAX, SHEET_COLUMNS_MAX, OversizedError
 from node.tables.errors import TableError
 from node.tables.xlsx.book import Row, require_in_sheet
 
 _OVERLAP_BYTES = 1 << 14
 """Longer than any formula: Excel's have at most 8,192 characters."""
-_MERGED = re.compile(rb'<mergeCell ref="([A-Z]{1,3})([0-9]{1,18}):[A-Z]+([0-9]{1,18})"')
+_MERGED = re.compile(rb'<mergeCell ref="([A-Z]{1,3})([0-9]{1,18}):([A-Z]{1,3})([0-9]{1,18})"')
 _HIGH_ROW = re.compile(rb'<row r="([0-9]{7,18})"')
 _WITHOUT_RESULT = re.compile(
     # An empty text as a result is written as t="str".
@@ -23,17 +24,17 @@ _WITHOUT_RESULT = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Merged:
-    """Cells of one column that are merged over several rows, counted from 1."""
+    """A range of merged cells. Columns are counted from 0, and rows from 1."""
 
     column: int
-    """From 0."""
+    last_column: int
     first: int
     last: int
 
 
 def find_merged(name: str, pieces: Iterable[bytes]) -> list[Merged]:
     """Scan a sheet's XML. Raises `TableError` for a formula with no cached result, and `OversizedError`."""
-    ranges: set[tuple[bytes, bytes, bytes]] = set()
+    ranges: set[tuple[bytes, ...]] = set()
     text = b""
     for piece in pieces:
         # The pieces overlap, so that no match is cut in two.
@@ -49,30 +50,44 @@ def find_merged(name: str, pieces: Iterable[bytes]) -> list[Merged]:
         if len(ranges) > MERGED_RANGES_MAX:
             raise OversizedError(MERGED_RANGES_MAX, "merged ranges", "save the sheet as CSV")
     return [
-        Merged(column_index_from_string(column.decode()) - 1, int(first), int(last))
-        for column, first, last in sorted(ranges)
-        if int(last) > int(first)
+        Merged(_column(column), _column(last_column), int(first), int(last))
+        for column, first, last_column, last in sorted(ranges)
+        if int(last) >= int(first)
     ]
 
 
+def _column(letters: bytes) -> int:
+    return min(column_index_from_string(letters.decode()), SHEET_COLUMNS_MAX) - 1
+
+
 def with_merged(rows: Iterable[Row], merged: Sequence[Merged]) -> Iterator[Row]:
-    """Repeat the first cell of each range in its other rows, up to the last of `rows`. An empty cell repeats as ""."""
+    """Repeat the first cell of each range in its other rows, up to the last of `rows`. An empty cell repeats as "".
+
+    The range's other columns are empty. LibreOffice can keep the values that merging has hidden there.
+    """
     if not merged:
         yield from rows
         return
     starting, ending = defaultdict(list), defaultdict(list)
     for each in merged:
-        starting[each.first].append(each.column)
-        ending[each.last].append(each.column)
+        starting[each.first].append(each)
+        ending[each.last].append(each)
     repeated: dict[int, str] = {}
-    previous = 0
+    is_hidden = np.zeros(SHEET_COLUMNS_MAX, bool)
+    previous = wide = 0
     for stored, stored_cells in rows:
         for number in range(previous + 1, stored + 1):
-            cells = (stored_cells if number == stored else {}) | repeated
+            for each in starting.get(number, ()):
+                is_hidden[each.column + 1 : each.last_column + 1] = True
+                wide += each.last_column > each.column
+            cells = stored_cells if number == stored else {}
+            cells = ({at: text for at, text in cells.items() if not is_hidden[at]} if wide else cells) | repeated
             if cells or number == stored:
                 yield number, cells
-            for column in ending.get(number, ()):
-                repeated.pop(column, None)
-            for column in starting.get(number, ()):
-                repeated[column] = cells.get(column, "")
+            for each in starting.get(number, ()):
+                repeated[each.column] = cells.get(each.column, "")
+            for each in ending.get(number, ()):
+                repeated.pop(each.column, None)
+                is_hidden[each.column + 1 : each.last_column + 1] = False
+                wide -= each.last_column > each.column
         previous = stored

@@ -64,3 +64,28 @@ def test_empty_text_in_parquet_is_missing_except_under_the_earlier_rule(tmp_path
     assert next(rows.batches).cells.to_pydict() == {"sex": ["M", "F", None], "dose": ["1.5", None, "2.5"]}
     assert next(rows.reread(["sex"])).cells["sex"].null_count == 1
     assert next(earlier.batches).cells["sex"].to_pylist() == ["M", "F", ""]
+
+
+@pytest.mark.parametrize(("unit", "ticks"), [("s", 90), ("ms", 90_000), ("us", 90 * 10**6), ("ns", 90 * 10**9)])
+def test_durations_in_parquet_are_seconds(tmp_path, unit, ticks):
+    parquet.write_table(pa.table({"wait": pa.array([ticks, None], pa.duration(unit))}), tmp_path / "rows.parquet")
+    rows = open_rows(file_source(tmp_path / "rows.parquet"))
+
+    assert next(rows.batches).cells.to_pydict() == {"wait": [90.0, None]}
+    assert rows.notes == ("the durations in wait are read as seconds",)
+
+
+def test_a_quote_escaped_with_a_backslash_is_reported(tmp_path):
+    (tmp_path / "rows.csv").write_text('id,note\n1,"not \\"fine"\n2,ok\n')
+    (tmp_path / "paths.csv").write_text('path,id\n"C:\\",1\n"D:\\",2\n')
+
+    assert "text may be misread" in notes(tmp_path / "rows.csv")
+    assert notes(tmp_path / "paths.csv") == ""
+
+
+def test_a_json_row_with_a_repeated_key_is_unreadable(tmp_path):
+    (tmp_path / "rows.jsonl").write_text('{"a": "\\": 1", "b": "10:30"}\n{"a": 1, "b": 2, "a" : 3}\n')
+
+    broken = open_rows(file_source(tmp_path / "rows.jsonl")).broken
+
+    assert (broken.row, broken.reason) == (2, "the same key twice")

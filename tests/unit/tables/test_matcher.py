@@ -17,7 +17,7 @@ from node.analytics.spec.plan import parse_plan
 from node.base.read_hints import LEGACY_MATCHING
 from node.ml.ports import LearnerError
 from node.tables import file_source, open_rows, parse_read_as
-from node.tables.matcher import merged_spellings
+from node.tables.matcher import Matcher, merged_spellings, merged_truths
 from tests.tools.matching import (
     FORMATS,
     OTHER,
@@ -279,3 +279,20 @@ def test_a_study_keeps_genotypes_apart_or_says_that_it_merges_them(tmp_path):
     for plan in (draft_plan(source).plan, local_plan(source).plan):
         assert np.bincount(read_rows(source, plan).frame.codes["x"]).tolist() == [10] * 3
     assert read_rows(source, merging).notes[0].startswith("x: 'AA', 'aa' in your table is read as 'Aa'")
+
+
+@pytest.mark.parametrize(
+    ("texts", "levels"),
+    [
+        (["Yes", "No", "1", "0", "true", "NA"], {"yes": 3, "no": 2, "NA": 1}),
+        (["Y", "Yes", "N", "unsure"], {"yes": 2, "no": 1, "unsure": 1}),
+        (["Y", "N"], {"Y": 1, "N": 1}),
+        (["0", "1", "2", "Yes"], {"0": 1, "1": 1, "2": 1, "Yes": 1}),
+        (["Y", "N", "NO", "SE", "DK"], dict.fromkeys(["Y", "N", "NO", "SE", "DK"], 1)),
+    ],
+)
+def test_several_spellings_of_yes_and_no_become_two_levels(texts, levels):
+    merged = merged_truths(Counter(texts), ["NA"])
+
+    assert merged == levels
+    assert Counter(Matcher([level for level in merged if level != "NA"], ["NA"]).spellings(texts)) == levels

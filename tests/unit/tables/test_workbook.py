@@ -10,7 +10,7 @@ from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.tables import TableError, file_source, open_rows
 from node.tables.read_as import parse_read_as
-from tests.tools.oversized import text_row, workbook
+from tests.tools.oversized import merged, text_row, workbook
 
 
 def read(path):
@@ -97,3 +97,14 @@ def test_escaped_characters_may_have_lower_case_digits(tmp_path):
     workbook(tmp_path / "rows.xlsx", [text_row("x", "y"), *[text_row("a_x000d_b", "c_x005f_x000d_")] * 2])
 
     assert read(tmp_path / "rows.xlsx") == {"x": ["a\rb"] * 2, "y": ["c_x000d_"] * 2}
+
+
+def test_values_that_merging_hides_are_not_read(tmp_path):
+    rows = [f"<row>{''.join(f'<c><v>{row}{column}</v></c>' for column in range(3))}</row>" for row in range(1, 6)]
+    workbook(tmp_path / "rows.xlsx", [text_row("x", "y", "z"), *rows], after=merged(["B2:C2", "A4:B5"]))
+
+    assert read(tmp_path / "rows.xlsx") == {
+        "x": ["10", "20", "30", "30", "50"],
+        "y": ["11", "21", None, None, "51"],
+        "z": [None, "22", "32", "42", "52"],
+    }
