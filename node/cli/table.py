@@ -99,7 +99,8 @@ def convert(
     types. See docs/reference/conversions-file.md. The output always uses UTF-8, decimal points and ISO dates
     (2024-01-31).
 
-    Shows the first rows before and after. If a value cannot be converted, it is reported and no file is written.
+    Shows the first rows of the columns that --with changes, before and after. With --out, a row or value that cannot be
+    converted is reported, and no file is written.
 
     Example: lepton data convert rows.csv --with conversions.toml --out heart.csv
     """

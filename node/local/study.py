@@ -29,7 +29,7 @@ from node.tables import TableSource, file_source, parse_read_as, plain
 from node.tables.checkboxes import ticks
 from node.tables.matcher import Matcher, cell_texts
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.typed import as_text
+from node.tables.typed import as_text, widened
 
 PROPOSAL_S_MAX = 60.0
 
@@ -91,7 +91,7 @@ def _typed_alike(tables: Sequence[pa.Table]) -> list[pa.Table]:
     return [
         pa.table(
             {
-                name: as_text(plain(cells.combine_chunks())) if name in texts else cells
+                name: (as_text if name in texts else plain)(widened(cells.combine_chunks()))
                 for name, cells in zip(table.column_names, table.columns, strict=True)
             }
         )

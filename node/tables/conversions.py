@@ -16,7 +16,7 @@ from node.tables.declared_codes import without_codes
 from node.tables.errors import TableError
 from node.tables.matcher import Matcher, cell_texts
 from node.tables.raw import Batch
-from node.tables.typed import as_python, as_text, plain, typed
+from node.tables.typed import as_python, as_text, plain, typed, widened
 from node.tables.validation import Misfit, shown_value
 
 VALUES_MAX = 10_000
@@ -158,7 +158,7 @@ class Converter:
         refused: list[Misfit] = []
         for name, cells in zip(batch.cells.schema.names, batch.cells.columns, strict=True):
             if name in self._steps:
-                original = plain(cells)
+                original = widened(cells)
                 columns[self.kept[name]], violations = self._convert_column(name, original, cells.type)
                 for rule, reason, invalid in violations:
                     indices = pc.indices_nonzero(invalid)

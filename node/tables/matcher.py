@@ -219,7 +219,8 @@ def stored_forms(code: float, stored: Any, legacy: Legacy = None) -> set[float]:
     is_recognizable = not single.is_integer() or (abs(code) > EXACT_INTEGER_MAX and not pa.types.is_integer(stored))
     forms = {code, single} if legacy == "job" or (is_recognizable and legacy != "study") else {code}
     if legacy is None and stored in (pa.float32(), pa.float16()):
-        forms.add(single if stored == pa.float32() else half)
+        # The second form is that of `widened`.
+        forms |= {single, float(str(np.float32(single)))} if stored == pa.float32() else {half}
     return set(filter(np.isfinite, forms))
 
 

@@ -105,6 +105,15 @@ def plain(cells: Any) -> Any:
     return cells
 
 
+def widened(cells: Any) -> Any:
+    """Like `plain`, but a float32 has the shortest decimal that identifies it: 5.7, not 5.699999809."""
+    values = plain(cells)
+    if cells.type != pa.float32():
+        return values
+    shortest = cells.cast(pa.string()).cast(pa.float64())
+    return pc.if_else(pc.equal(values, pc.floor(values)), values, shortest)
+
+
 def typed(schema_type: str, cells: Any) -> tuple[Any, Any]:
     """Cast the output of `plain` to a schema type.
 

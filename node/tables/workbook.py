@@ -18,7 +18,7 @@ from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
 from node.tables.xlsx.book import Book, Row, Sheet, read_book
-from node.tables.xlsx.marks import Merged, find_merged, with_merged
+from node.tables.xlsx.marks import Merged, find_merged, first_zero_formula, with_merged
 
 
 def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
@@ -33,6 +33,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
             )
         sheet = _find_sheet(source, archive, book, read_as.sheet)
         merged = find_merged(source.name, archive.pieces(sheet.part))
+        zero = first_zero_formula(archive.pieces(sheet.part)) if book.needs_calculation else None
         sample = _sample(source, book.rows(archive, sheet), merged)
     width = max((column + 1 for _, cells in sample for column in cells), default=0)
     records = [[""] * width] * SAMPLE_ROWS
@@ -59,6 +60,11 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
             yield from _batches(rows(), layout.names, size)
 
     notes = []
+    if zero is not None:
+        notes.append(
+            f"formulas such as that in cell {zero} are read as 0, but were probably never calculated: open the file in "
+            "Excel, and save it there"
+        )
     if len(book.sheets) > 1:
         notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
     if any(each.last > each.first > layout.header_index + 1 for each in merged):

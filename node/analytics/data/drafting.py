@@ -57,7 +57,6 @@ from node.tables import (
     find_missing_codes,
     fold,
     open_rows,
-    plain,
     typed,
 )
 from node.tables.checkboxes import count_marks, is_checkbox
@@ -69,6 +68,7 @@ from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
 from node.tables.persons import person_column_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
 SHARED_LEVELS_MAX = 12
@@ -173,7 +173,7 @@ def _read(
     table = pa.Table.from_batches([batch.cells for batch in rows.batches])
     entries = {}
     for name in rows.names:
-        cells = plain(table[name].combine_chunks())
+        cells = widened(table[name].combine_chunks())
         why_not = _why_unusable(name, cells, rows.types[name])
         if why_not:
             entries[name] = _Entry(None, why_not)

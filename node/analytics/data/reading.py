@@ -44,6 +44,7 @@ from node.tables.matcher import NO_CODE, Legacy, Matcher, cell_texts, differing_
 from node.tables.matching import match_names
 from node.tables.numbers import parse_coded_numbers
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.typed import widened
 from node.tables.value_labels import is_nonresponse, why_coded_differently
 
 UNDECLARED_CODE = -2
@@ -91,7 +92,8 @@ class NumberReader:
         self._codes, self._legacy, self._is_rounded = codes, legacy, is_rounded
 
     def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
-        cells, numbers = plain(stored), self.values[start : start + len(rows)]
+        cells = widened(stored) if self._legacy is None else plain(stored)
+        numbers = self.values[start : start + len(rows)]
         type_ = pa.float32() if self._is_rounded else stored.type
         values, invalid, found = parse_coded_numbers(cells, self._codes, type_, self._legacy)
         numbers[:] = values + 0.0

@@ -11,7 +11,7 @@ from node.tables.matching import fold
 from node.tables.missing_codes import is_customary_code
 from node.tables.readstat.dates import DateFormat, as_iso_text, is_in_range
 from node.tables.readstat.parser import Variable
-from node.tables.typed import typed
+from node.tables.typed import typed, widened
 from node.tables.value_labels import is_nonresponse, truth_value
 
 _EXACT_INTEGER_MAX = float(1 << 53)
@@ -52,9 +52,7 @@ class Column:
     def cleaned(self, values: Any) -> Any:
         """The stored values without rounding artifacts, and without the declared codes that `converted` would hide."""
         if self.variable.storage == "float" and self.date is None:
-            # 0.1 is stored as 0.10000000149. The shortest text that identifies the float32 is what the user entered.
-            shortest = values.cast(pa.float32()).cast(pa.string()).cast(pa.float64())
-            values = pc.if_else(pc.equal(values, pc.floor(values)), values, shortest)
+            values = widened(values.cast(pa.float32()))
         if self.variable.storage == "double":
             values = pc.if_else(pc.equal(values, _IBM_ZERO), 0.0, values)
         if self.missing_codes and (self.variable.value_labels or self.date):

@@ -5,13 +5,14 @@ Everything raises `OversizedError`, and one of `archive.MALFORMED`.
 
 import datetime
 import posixpath
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from operator import itemgetter
 from typing import Any, Final
 
-from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
+from openpyxl.styles.numbers import BUILTIN_FORMATS, STRIP_RE, is_date_format, is_timedelta_format
 from openpyxl.utils.cell import column_index_from_string
 from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601
 from openpyxl.xml.constants import (
@@ -37,6 +38,7 @@ _REGIONAL_FORMATS: Final = dict.fromkeys((*range(27, 37), *range(50, 59), *range
     79: "[h]:mm"
 }
 """The built-in dates, times and durations of Chinese, Japanese, Korean and Thai Excel, which openpyxl doesn't list."""
+_DIGIT_PLACEHOLDER: Final = re.compile(r"(?<!\\)[#?]|0[.,]0|^0|\s0($|\s)")
 
 Row = tuple[int, dict[int, str]]
 """(the row's number from 1, the text of each cell that has a value, by column from 0)."""
@@ -79,6 +81,8 @@ class Book:
     epoch: datetime.datetime
     is_duration: Mapping[int, bool]
     """Has the index of each style that shows numbers as dates, times or durations."""
+    needs_calculation: bool
+    """Whether the program that wrote it asks Excel to calculate its formulas when it is opened."""
 
     def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
         """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
@@ -143,10 +147,12 @@ def read_book(archive: Archive) -> Book:
     }
     main = next((parts[kind] for kind in (XLTM, XLTX, XLSM, XLSX) if kind in parts), ARC_WORKBOOK)
     targets = _targets(archive, main)
-    sheets, epoch = [], WINDOWS_EPOCH
+    sheets, epoch, needs_calculation = [], WINDOWS_EPOCH, False
     for parent, name, attributes, _ in archive.elements(main):
         if (parent, name) == ("workbook", "workbookPr") and attributes.get("date1904") in ("1", "true"):
             epoch = MAC_EPOCH
+        elif (parent, name) == ("workbook", "calcPr"):
+            needs_calculation = attributes.get("fullCalcOnLoad") in ("1", "true")
         elif (parent, name) == ("sheets", "sheet"):
             link = next((value for key, value in attributes.items() if key.endswith(":id")), "")
             if link and targets[link] in archive.parts:
@@ -157,7 +163,8 @@ def read_book(archive: Archive) -> Book:
     present = {kind: part for kind, part in parts.items() if part in archive.parts}
     strings = list(_strings(archive, present[SHARED_STRINGS])) if SHARED_STRINGS in present else []
     styles = present.get(STYLES_TYPE, ARC_STYLE)
-    return Book(sheets, strings, epoch, _time_styles(archive, styles) if styles in archive.parts else {})
+    times = _time_styles(archive, styles) if styles in archive.parts else {}
+    return Book(sheets, strings, epoch, times, needs_calculation)
 
 
 def require_in_sheet(*, row: int = 1, column: int = 1) -> None:
@@ -197,8 +204,13 @@ def _time_styles(archive: Archive, part: str) -> dict[int, bool]:
             formats[int(attributes["numFmtId"])] = attributes["formatCode"][:_FORMAT_CHARACTERS_MAX]
         elif (parent, name) == ("cellXfs", "xf"):
             styles.append(int(attributes.get("numFmtId", 0)))
-    times = {key: is_timedelta_format(code) for key, code in formats.items() if is_date_format(code)}
+    times = {key: is_timedelta_format(code) for key, code in formats.items() if _is_time_format(code)}
     return {index: times[key] for index, key in enumerate(styles) if key in times}
+
+
+def _is_time_format(code: str) -> bool:
+    """Letters such as d and m also occur in unquoted units, as in `#,##0.00 USD`."""
+    return is_date_format(code) and not _DIGIT_PLACEHOLDER.search(STRIP_RE.sub("", code.partition(";")[0]))
 
 
 def _row_number(reference: str | None, previous: int) -> int:

@@ -20,6 +20,7 @@ _WITHOUT_RESULT = re.compile(
     # An empty text as a result is written as t="str".
     rb'<c r="([A-Z]+[0-9]+)"(?:(?! t="str")[^<>])*+><f(?:[^<>]*/>|[^<>]*>[^<]*</f>)(?:<v ?/>|<v></v>)?</c>'
 )
+_ZERO_RESULT = re.compile(rb'<c r="([A-Z]+[0-9]+)"[^<>]*+><f(?:[^<>]*/>|[^<>]*>[^<]*</f>)<v>0</v>')
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,16 @@ def find_merged(name: str, pieces: Iterable[bytes]) -> list[Merged]:
         for column, first, last_column, last in sorted(ranges)
         if int(last) >= int(first)
     ]
+
+
+def first_zero_formula(pieces: Iterable[bytes]) -> str | None:
+    """The first cell whose formula has the saved result 0, which programs that cannot calculate write for all."""
+    text = b""
+    for piece in pieces:
+        text = text[-_OVERLAP_BYTES:] + piece
+        if b"<f" in text and (formula := _ZERO_RESULT.search(text)):
+            return formula[1].decode()
+    return None
 
 
 def _column(letters: bytes) -> int:

@@ -108,3 +108,30 @@ def test_values_that_merging_hides_are_not_read(tmp_path):
         "y": ["11", "21", None, None, "51"],
         "z": [None, "22", "32", "42", "52"],
     }
+
+
+@pytest.mark.parametrize(
+    ("code", "cell"),
+    [
+        *((code, "120") for code in ("#,##0.00 USD", "CHF #,##0.00", "0.0 mg", "0 days")),
+        *((code, "1900-04-29") for code in ("[$-409]d-mmm-yy", "yyyy-mm-dd hh:mm:ss.000", "yyyy-mm-dd 00:00")),
+    ],
+)
+def test_an_unquoted_unit_does_not_make_a_date(tmp_path, code, cell):
+    book = Workbook()
+    for row in (["id", "x"], [1, 120]):
+        book.active.append(row)
+    book.active["B2"].number_format = code
+    book.save(tmp_path / "rows.xlsx")
+
+    assert read(tmp_path / "rows.xlsx")["x"] == [cell]
+
+
+@pytest.mark.parametrize("is_calculated", [False, True])
+def test_placeholder_results_of_formulas_are_reported(tmp_path, is_calculated):
+    path, row = tmp_path / "rows.xlsx", '<row><c r="A2"><v>4</v></c><c r="B2"><f>A2/2</f><v>0</v></c></row>'
+    workbook(path, [text_row("x", "y"), row])
+    if not is_calculated:
+        rewrite(path, lambda name, xml: (name, xml.replace("</workbook>", '<calcPr fullCalcOnLoad="1"/></workbook>')))
+
+    assert ("cell B2 are read as 0" in "".join(open_rows(file_source(path)).notes)) != is_calculated

@@ -12,6 +12,7 @@ from node.analytics.data.choices import Choices, by_column, parse_choices
 from node.analytics.data.reading import read_rows
 from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError
+from node.tables import file_source
 from tests.tools.site_tables import NUMERIC, levels, plan_of, source_of, table
 
 
@@ -165,3 +166,12 @@ def test_an_error_about_levels_also_names_the_suspected_numeric_codes():
 
     with pytest.raises(AnalyticsError, match=r"(?s)--missing x=7.*--missing age=999"):
         read_rows(source, plan_of({"x": levels("0", "1"), "age": NUMERIC}))
+
+
+def test_a_float32_is_not_below_its_own_threshold(tmp_path):
+    pq.write_table(pa.table({"x": pa.array([5.7, 1234.56789, 2.0**30, None], pa.float32())}), tmp_path / "rows.parquet")
+    plan = plan_of({"x": NUMERIC | {"missing": ["1234.56789"]}})
+
+    numbers = read_rows(file_source(tmp_path / "rows.parquet"), plan).frame.numbers["x"]
+
+    np.testing.assert_array_equal(numbers, [5.7, np.nan, 2**30, np.nan])
