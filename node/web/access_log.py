@@ -78,6 +78,7 @@ class AccessLog:
         )
         self._denials = Quota(USER_DENIALS_MAX, DENIALS_MAX, WINDOW_S, partial(self._more, "more-denied"))
         self._token_uses = Quota(1, TOKEN_USES_MAX, TOKEN_WINDOW_S)
+        self._viewed: set[tuple[str, str]] = set()
 
     async def signed_in(self, request: Request, user: User, method: str, **fields: object) -> None:
         """Record a sign-in with a method such as `link` or `token`."""
@@ -108,6 +109,15 @@ class AccessLog:
             await asyncio.to_thread(self._trail.record, "denied", **fields)
         elif is_download and request.method != "HEAD":
             await asyncio.to_thread(self._trail.require, "downloaded", **fields, **request.state.subject)
+
+    async def viewing_result(self, request: Request, study: str, query: str) -> None:
+        """Record a page with a query's result, once a minute while it is live. Raises `TrailUnwritable`."""
+        actor = actor_of(request, request.state.user)
+        if (key := (actor.name, query)) not in self._viewed:
+            fields = {"action": "stats.result", "study": study, "query": query}
+            await asyncio.to_thread(self._trail.require, "downloaded", actor=actor, **fields)
+            self._viewed.add(key)
+            asyncio.get_running_loop().call_later(60, self._viewed.discard, key)
 
     def close(self) -> None:
         """Record the events that have only been counted."""

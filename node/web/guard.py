@@ -26,7 +26,7 @@ from node.app.folder.login import Login
 from node.operator.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
 from node.web.permissions import PUBLIC, Forbidden, require_role
-from node.web.sessions import Sessions, User, actor_of, is_api
+from node.web.sessions import RIGHTS_CHANGED, Sessions, User, actor_of, is_api, keeps_rights
 from node.web.sign_in import cookie_name, enter, retry_signed_in
 
 HEADERS = {
@@ -73,6 +73,9 @@ class Guard:
         async def guarded_send(message: Message) -> None:
             nonlocal is_started
             if message["type"] == "http.response.start":
+                if message["status"] == 200 and is_api(request) and not keeps_rights(user, self._authenticate(request)):
+                    await self._notice(request, 401, RIGHTS_CHANGED)(scope, receive, guarded_send)
+                    await cancel_handler()
                 try:
                     await self._start(request, message)
                 except TrailUnwritable:
@@ -80,7 +83,7 @@ class Guard:
                     await refusal(scope, receive, guarded_send)
                     await cancel_handler()
                 is_started = True
-            elif message.get("more_body") and not _keeps_rights(user, self._authenticate(request)):
+            elif message.get("more_body") and not keeps_rights(user, self._authenticate(request)):
                 # The session ended during a stream or a download.
                 await cancel_handler()
             await send(message)
@@ -195,12 +198,6 @@ class Guard:
 def _bearer_token(request: Request) -> str:
     scheme, _, token = request.headers.get("authorization", "").partition(" ")
     return token.strip() if scheme.lower() == "bearer" else ""
-
-
-def _keeps_rights(before: User | None, now: User | None) -> bool:
-    if before is None or now is None:
-        return before is None
-    return set(before.roles) <= set(now.roles) and before.studies <= now.studies
 
 
 def _host_name(host: str) -> str:

@@ -114,11 +114,13 @@ class Pages:
         async def handle(request: Request) -> Response:
             if (language := request.query_params.get("language")) in LANGUAGES:
                 return _set_language(request, str(language))
+            # Also before a stream, which could no longer report an error.
+            content = await self._content(view, request)
             if "live" in request.query_params:
                 # The header stops nginx from holding events back.
                 headers = {"X-Accel-Buffering": "no"}
                 return StreamingResponse(self._changes(view, request), headers=headers, media_type="text/event-stream")
-            return self._full_page(request, await self._content(view, request))
+            return self._full_page(request, content)
 
         return handle
 

@@ -84,7 +84,7 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (_APPROVER, ("data.notes",)),
     # Paths on the server; logs and errors, which may quote rows; job files that the server itself builds and runs.
     (_ADMIN, ("server.files", "jobs.logs", "jobs.build")),
-    (_ADMIN, ("studies.allow_without",)),
+    (_ADMIN, ("studies.allow_without", "jobs.share_model")),
     (_ADMIN, ("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
     (_ADMIN, ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
     (_ADMIN, ("resources.lease", "resources.release", "tasks.stop", "tasks.review")),
@@ -92,7 +92,11 @@ _ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
     (_ADMIN, ("network.suspend", "network.remove")),
 )
 PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, actions in _ROWS for action in actions}
-ARGUMENTS: Final = {"data": "server.files", "allow_without_me": "studies.allow_without"}
+ARGUMENTS: Final = {
+    "data": "server.files",
+    "allow_without_me": "studies.allow_without",
+    "participants": "jobs.share_model",
+}
 """Arguments that are an action of their own, whichever method takes them. The audit's `data` is only a filter."""
 PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
     "studies.propose": "study",
@@ -140,14 +144,22 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
         checked["study"] = await _default(request, action, "study")
     if not user.may(action) and (subject := PERMISSIONS[action].assigned):
         given = str(checked.get(subject) or "") or await _default(request, action, subject)
-        checked[subject], assignment = await _resolve(member, subject, given)
-        if assignment not in user.studies:
-            kind = "job" if subject in ("job", "model") else "study"
-            raise Forbidden(
-                f"You are not assigned to this {kind}. An admin can run: lepton user assign {user.name} --{kind} "
-                f"{assignment[:8]}"
-            )
+        checked[subject] = await _require_assigned(member, user, subject, given)
+        if action == "stats.validate":
+            # It reads the rows that were approved for the job, not the study's.
+            checked["model"] = await _require_assigned(member, user, "job", str(checked["model"]))
     return checked
+
+
+async def _require_assigned(member: Member, user: "User", subject: Subject, given: str) -> str:
+    argument, assignment = await _resolve(member, subject, given)
+    if assignment not in user.studies:
+        kind = "job" if subject in ("job", "model") else "study"
+        raise Forbidden(
+            f"You are not assigned to this {kind}. An admin can run: lepton user assign {user.name} --{kind} "
+            f"{assignment[:8]}"
+        )
+    return argument
 
 
 async def is_assigned(request: Request, subject: Subject, id_: str) -> bool:

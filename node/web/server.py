@@ -60,6 +60,7 @@ def application(
     sign_in = SignIn(login, sessions, access_log, pages, provider).routes()
     app = Starlette(routes=[*routes(pages, uploads, calls), *sign_in], exception_handlers=pages.exception_handlers)
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
+    app.state.access_log = access_log
     return Guard(app, login, sessions, access_log, pages.notice)
 
 

@@ -135,6 +135,16 @@ def may(request: Request, action: str, *, is_assigned: bool = False) -> bool:
     return user is not None and user.may(action, is_assigned=is_assigned)
 
 
+RIGHTS_CHANGED = "Your access changed during the call, so its reply is withheld. It may have taken effect."
+
+
+def keeps_rights(before: User | None, now: User | None) -> bool:
+    """Whether what was begun for a user may still be sent to it."""
+    if before is None or now is None:
+        return before is None
+    return set(before.roles) <= set(now.roles) and before.studies <= now.studies
+
+
 def is_api(request: Request) -> bool:
     """Whether a request is for the HTTP API, which takes a token instead of a cookie."""
     return f"{request.scope['path']}/".startswith(f"{PREFIX}/")

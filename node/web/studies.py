@@ -61,6 +61,7 @@ async def query_detail(member: Member, request: Request) -> PageData:
     if is_final and org in (query["analyst"], *query["sites"]) and may(request, "stats.result", is_assigned=is_own):
         try:
             report = (await member.stats.result(query["id"])).report
+            await request.app.state.access_log.viewing_result(request, study["id"], query["id"])
         except ExplainedError as error:
             facts["error"] = without_paths(request, str(error))
         else:

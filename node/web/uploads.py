@@ -6,8 +6,9 @@ would be used in place, unencrypted.
 
 import asyncio
 import secrets
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,7 +16,7 @@ import anyio
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response
 
-from node.api import InvalidArgument
+from node.api import InvalidArgument, NotAccepted
 from node.api.http_methods import UPLOADS_MAX
 from node.base.errors import ExplainedError
 from node.operator.actor import caller
@@ -29,6 +30,7 @@ USER_SHARE, TOTAL_SHARE = RECEIVING_MAX, 3 * RECEIVING_MAX
 """The space for one user's uploads, and for everyone's, in multiples of the largest file."""
 KEPT_S = 3_600.0
 """How long an upload is kept without confirmation."""
+DAY_S = 86_400.0
 IDLE_S = 60.0
 """An upload is aborted if nothing arrives for this long."""
 NAME_BYTES_MAX = 255
@@ -59,6 +61,7 @@ class Uploads:
         """`bytes_max` limits the size of each file."""
         self._bytes_max = bytes_max
         self._pending: dict[str, _Upload] = {}
+        self._charged: Counter[str] = Counter()
 
     async def upload(self, request: Request) -> Response:
         """The endpoint `/uploads/NAME`: stores the raw request body and responds with its token, or with an error."""
@@ -101,6 +104,26 @@ class Uploads:
         upload.expiry.cancel()
         upload.expiry = self._expiry(token)
         return upload.path
+
+    @contextmanager
+    def charging(self, tokens: Iterable[str]) -> Iterator[None]:
+        """Count files that an action copies for good against the user's share for a day. Raises `UploadFailed`."""
+        charge = Counter({caller().name: sum(self._pending[token].size for token in tokens)})
+        if (self._charged + charge)[caller().name] > USER_SHARE * self._bytes_max:
+            limit = f"{USER_SHARE * self._bytes_max:,} bytes"
+            raise UploadFailed(429, f"Your proposals of one day may have files of at most {limit}. Try again tomorrow.")
+        self._charged += charge
+        try:
+            yield
+        except BaseException as error:
+            # The ledger's refusal comes after the files are stored.
+            if not isinstance(error, NotAccepted):
+                self._charged -= charge
+                charge = Counter()
+            raise
+        finally:
+            if charge.total():
+                asyncio.get_running_loop().call_later(DAY_S, self._charged.subtract, charge)
 
     def remove(self, tokens: Iterable[str]) -> None:
         """Delete the current user's files with these tokens."""

@@ -7,7 +7,7 @@ import json
 import re
 import tempfile
 import zipfile
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.analytics.data.drafting import draft_plan
-from node.api import Member
+from node.api import InvalidArgument, Member
 from node.api.http_methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
 from node.api.result_pages import verify_result
 from node.api.shapes import Job, Study
@@ -26,10 +26,13 @@ from node.app.folder.users import Users
 from node.authoring.files.jobfile import JobFile
 from node.authoring.files.studyfile import new_study, study_text
 from node.ledger.protocol import LATEST
+from node.operator.actor import Actor, acting_as
 from node.tables import file_source
 from node.testing.cluster import Cluster
 from node.web.api.calls import USER_CALLS_MAX, Calls
+from node.web.api.operations import OPERATIONS
 from node.web.sessions import User
+from node.web.uploads import UploadFailed, Uploads
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, eventually
 from tests.members.test_web_studies import write_genesis
@@ -286,9 +289,12 @@ async def test_a_job_waits_for_an_approver_and_only_its_analyst_gets_the_model(s
         for name in (job, f"{job[:8]}/1"):
             assert (await net.other.error("models.download", model=name))[0] == 403
 
-        await net.study()
+        study = await net.study()
         assert (await analyst.call("stats.validate", model=job[:8]))["report"]["json"]["rows"] > 0
+        Users(net.member.folder).assign("otto", "study", study)
+        assert "not assigned to this job" in (await net.other.error("stats.validate", model=job[:8]))[2]
 
+        assert (await analyst.error("jobs.continue_from", job=job, participants=["m2"]))[0] == 403
         continued = (await analyst.call("jobs.continue_from", job=job))["id"]
         assert (await analyst.call("jobs.get", job=continued))["approved"] == []
         await analyst.call("jobs.withdraw", job=continued)
@@ -391,6 +397,54 @@ async def test_uploads_are_private_bounded_for_each_user_and_deleted_after_their
         await eventually(lambda: len(list(tmp_path.glob("lepton-uploads-*"))) == 4)
 
 
+async def test_the_files_of_a_users_proposals_are_bounded_for_a_day():
+    uploads = Uploads(bytes_max=10)
+
+    async def propose(error=None):
+        async def receive():
+            return {"type": "http.request", "body": b"x" * 10}
+
+        token = await uploads.store(Request({"type": "http", "headers": [], "path_params": {"name": "f"}}, receive))
+        with uploads.charging([token]):
+            if error is not None:
+                raise error
+
+    with closing(uploads):
+        with acting_as(Actor("ana", "api")):
+            with pytest.raises(InvalidArgument):
+                await propose(InvalidArgument("a failed proposal stores nothing"))
+            for _ in range(4):
+                await propose()
+            with pytest.raises(UploadFailed, match="at most 40 bytes"):
+                await propose()
+        with acting_as(Actor("otto", "api")):
+            await propose()
+
+
+async def test_a_user_who_is_removed_during_a_call_gets_no_reply(site, monkeypatch):
+    async with site() as net:
+
+        def remove_then_answer(request, member):
+            Users(net.member.folder).remove("ana")
+            return member.status()
+
+        monkeypatch.setitem(OPERATIONS, "member.status", remove_then_answer)
+
+        assert (await net.analyst.error("member.status"))[:2] == (401, "Unauthorized")
+
+
+async def test_a_result_on_a_page_is_in_the_audit_trail(site):
+    async with site() as net:
+        await net.study()
+        query = (await net.analyst.call("stats.count"))["id"]
+        await net.http.get("/enter", params={"token": Users(net.member.folder).issue("ana", "link", 600)})
+
+        assert (await net.http.get(f"/queries/{query}")).status_code == 200
+        assert (await net.http.get("/requests/ff?live")).status_code == 404
+        entry = net.events("downloaded")[-1]
+        assert (entry["via"], entry["fields"]["query"]) == ("dashboard", query)
+
+
 async def test_a_slow_call_continues_and_only_its_user_gets_the_reply():
     calls, finished = Calls(reply_s=0.01), asyncio.Event()
 
@@ -409,6 +463,9 @@ async def test_a_slow_call_continues_and_only_its_user_gets_the_reply():
     assert (await calls.run(of("otto"), slow)).status_code == 202
     finished.set()
     assert (await calls.wait(of("otto"), token)).status_code == 404
+    demoted = of("ana")
+    demoted.state.user = User("ana", ("viewer",))
+    assert (await calls.wait(demoted, token)).status_code == 403
     assert (await calls.wait(last := of("ana"), token)).body == b"done"
     assert last.state.subject == {"job": "3f9a"}
     calls.close()

@@ -11,6 +11,7 @@ from starlette.responses import Response
 
 from node.api.http_methods import WAIT_S_MAX
 from node.web.api.replies import refusal, unfinished
+from node.web.sessions import RIGHTS_CHANGED, keeps_rights
 
 USER_CALLS_MAX: Final = 16
 CALLS_MAX: Final = 96
@@ -46,6 +47,8 @@ class Calls:
         if (key := (request.state.user.name, token)) not in self._tasks:
             return refusal(404, "The call's reply is no longer available. Check its effect before repeating it.")
         first, task = self._tasks[key]
+        if not keeps_rights(first.state.user, request.state.user):
+            return refusal(403, RIGHTS_CHANGED)
         await asyncio.wait([task], timeout=self._reply_s)
         if not task.done():
             return unfinished("calls.wait", {"call": token})

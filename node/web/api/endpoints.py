@@ -72,7 +72,8 @@ class Api:
                 arguments["start"] = self._uploads.path(arguments["start"])
             if "files" in arguments:
                 arguments["files"] = [self._uploads.path(token) for token in arguments["files"]]
-            result = await perform(request, method, arguments, confirmed, notices, OPERATIONS.get(method))
+            with self._uploads.charging(tokens):
+                result = await perform(request, method, arguments, confirmed, notices, OPERATIONS.get(method))
             reply = await run_in_thread(partial(success, request, method, result, notices))
         except Exception as error:
             # `failure` logs a bug, and replies without its message.

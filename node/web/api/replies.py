@@ -1,6 +1,7 @@
 """Turns results and errors into replies, without the paths of the server."""
 
 from collections.abc import Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -44,8 +45,9 @@ def success(request: Request, method: str, result: Any, notices: Sequence[str] =
     if isinstance(result, Outcome):
         request.state.logged["transaction"] = result.id
         result = _outcome(request, result)
-    reply = {"result": result, "notices": list(notices)}
-    return _json(reply_of(method).dump_python(reply, context=request.state.user.may), 200)
+    reply, user = {"result": result, "notices": list(notices)}, request.state.user
+    may = partial(user.may, is_assigned=method == "jobs.get" and result["id"] in user.studies)
+    return _json(reply_of(method).dump_python(reply, context=may), 200)
 
 
 def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> Response:
