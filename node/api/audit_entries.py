@@ -33,16 +33,26 @@ _WORDING: Final = {
     "more-denied": "More requests denied",
     "approved-first": "First of two approvals",
     "approved-second": "Second of two approvals",
+    "query-asked": "Query asked (not yet a use of data)",
 }
 """Any other event reads as its name."""
+_DOWNLOADS: Final = {
+    "stats.download": "Result file downloaded",
+    "models.download": "Model file downloaded",
+    "model_cards.create": "Model card downloaded",
+}
 _SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement")
-_HIDDEN: Final = frozenset(("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", *_SUBJECTS))
+_HIDDEN: Final = frozenset(
+    ("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", "format", *_SUBJECTS)
+)
 """The fields that an entry's details do not repeat."""
 _LABELS: Final = {
     "sudo_user": "sudo user (unverified)",
     "sha256": "SHA-256",
     "first": "first approver",
     "lost": "earlier entries lost",
+    "amends": "amends study",
+    "continues": "continues job",
 }
 _CSV_COLUMNS: Final = {
     "time": "Time (UTC)",
@@ -83,7 +93,7 @@ class AuditEntry(TypedDict):
     subject: str
     """The study, query, job, task, grant or agreement."""
     outcome: str
-    """Of a transaction."""
+    """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run."""
     details: str
     source: str
     """`trail`, or `ledger` if the trail lacks it."""
@@ -108,16 +118,17 @@ class Filter:
         if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
             return False
         if self.person and self.person.casefold() not in {
-            str(name).casefold() for name in (record.person, *record.approved_by, fields.get("user", ""))
+            str(name).removesuffix(" (on the server)").casefold()
+            for name in (record.person, *record.approved_by, fields.get("user", ""))
         }:
             return False
-        if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in _data_of(record))):
+        if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):
             return False
         return not self.data or self.names_data(record)
 
     def names_data(self, record: Record) -> bool:
         """Whether the record is about `data`, which may be a file's name from before it was imported."""
-        return any(_is_named(name, self.data, self.own) for name in _data_of(record))
+        return any(_is_named(name, self.data, self.own) for name in record.data)
 
 
 def entry_of(record: Record) -> AuditEntry:
@@ -127,6 +138,8 @@ def entry_of(record: Record) -> AuditEntry:
         fields = {**fields, "question": _question(str(fields["question"]))}
     ids = [f"{kind} {str(fields[kind])[:8]}" for kind in _SUBJECTS if fields.get(kind)]
     subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
+    subject += f", as {str(fields['format']).upper()}" if "format" in fields else ""
+    wording = _DOWNLOADS.get(str(fields.get("action"))) if record.event == "downloaded" else _WORDING.get(record.event)
     details = (
         f"{_LABELS.get(name, name.replace('_', ' '))}: {_text(value)}"
         for name, value in fields.items()
@@ -135,8 +148,8 @@ def entry_of(record: Record) -> AuditEntry:
     return {
         "time": iso(record.time_ms),
         "event": record.event,
-        "what": _WORDING.get(record.event) or record.event.replace("-", " ").capitalize(),
-        "data": _data_of(record),
+        "what": wording or record.event.replace("-", " ").capitalize(),
+        "data": record.data,
         "version": _text(fields.get("version") or ""),
         "person": record.person,
         "via": record.via,
@@ -176,11 +189,6 @@ def _is_named(name: str, text: str, own: str) -> bool:
         return name != original == f"{own}/{stem}"
     is_path = bool(wanted.suffix) or name.startswith(f"{IMPORT_FOLDER}/")
     return is_path and wanted.name == PurePosixPath(original).name
-
-
-def _data_of(record: Record) -> list[str]:
-    data = record.fields.get("data") or []
-    return [str(name) for name in (data if isinstance(data, list) else [data])]
 
 
 @lru_cache(maxsize=1024)

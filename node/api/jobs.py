@@ -299,6 +299,7 @@ class Jobs:
         cost again. For trees, `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
+        from node.app.folder.audit_facts import call_ref
         from node.app.jobs.continuation import continued, participants_after
 
         previous = await self.get(job)
@@ -311,7 +312,9 @@ class Jobs:
             # With no more participants than an early start needs, the new job needs them all.
             options = replace(options, start_with=None)
         protocol = (await self._session.client.status())["protocol"]
-        return await self._session.send("training", *JobProposal(terms, options).call(protocol))
+        call = JobProposal(terms, options).call(protocol)
+        await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
+        return await self._session.send("training", *call)
 
     async def approve(
         self,

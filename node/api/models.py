@@ -329,7 +329,8 @@ class Models:
         """
         target = export_format(Path(out))
         if Folder(self._session.folder).settings.exists():
-            await self._session.require_record("model-export-started", model=model, to=out)
+            job = None if is_model_file(model) else await self._session.find("job", str(model).partition("/")[0])
+            await self._session.require_record("model-export-started", job=job, model=model, to=out)
         if target is Feature.STATE_DICT:
             await self._export_tensors(model, Path(out), data)
             return

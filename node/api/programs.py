@@ -183,7 +183,11 @@ class Programs:
     async def allow(self, which: Path | str) -> Program:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""
         program = await self.get(which)
-        await self._session.require_record("program-allowed", sha256=program.digest)
+        subject: dict[str, Any] = {}
+        for kind in ("job", "task") if re.fullmatch("[0-9a-f]+", str(which)) else ():
+            if ids := await self._session.client.query(topics.IDS, kind=kind, begin=str(which)):
+                subject[kind] = ids[0]
+        await self._session.require_record("program-allowed", **subject, sha256=program.digest)
         self._allowed.allow(program)
         return program
 

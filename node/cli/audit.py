@@ -130,7 +130,7 @@ def _report_ledger(parts: Iterator[Audit], out: Path | None, *, json: bool) -> N
 def show_audit(report: dict[str, Any]) -> None:
     """Print an audit's grants, transactions, completeness checks and limitations."""
     subject = report["data"] or report["org"]
-    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "fetched", "jobs"]
+    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "fetched", "uses"]
     if report["org"]:
         columns.insert(0, "data")
     # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
@@ -157,14 +157,14 @@ def show_audit(report: dict[str, Any]) -> None:
 
 def _access_row(use: dict[str, Any]) -> tuple[object, ...]:
     decided, ended = use["decided"], use["ended"]
-    jobs = [job["job"][:12] for job in use["trained"]]
+    jobs = [f"job {job['job'][:12]}" for job in use["trained"]]
     if "analysed" in use:
         jobs.append(f"queries: {sum(bool(entry['query']) for entry in use['analysed'])}")
     return (
         use["data"],
         use["recipient"],
         use["operation"],
-        use["purpose"],
+        use["purpose"] if use["basis"] else "(own data, no grant)",
         use["agreement"][:12],
         "" if decided is None else f"{use['outcome']}, block {decided['height']}",
         "" if ended is None else f"block {ended['height']}",
@@ -182,8 +182,12 @@ def _transaction_row(row: dict[str, Any]) -> tuple[object, ...]:
         row["purpose"],
         row["words"],
     ]
-    ids = [f"{what} {row[what][:12]}" for what in ("basis", "agreement", "job") if row[what]]
-    outcome = ", ".join(row["events"]) or "accepted" if row["accepted"] else f"refused: {row['reason']} ({row['code']})"
+    labels = {"basis": "basis", "agreement": "agreement", "job": "query" if row["operation"] == "statistics" else "job"}
+    ids = [f"{label} {row[key][:12]}" for key, label in labels.items() if row[key]]
+    failed = "no effect" if row["code"] == "wrong-state" else "refused"
+    outcome = (
+        ", ".join(row["events"]) or "accepted" if row["accepted"] else f"{failed}: {row['reason']} ({row['code']})"
+    )
     line = f"; line {row['rule_line']} of the owner's rules" if row["rule_line"] else ""
     details = "; ".join(part for part in (*fields, *ids) if part)
     return (_utc(row["time_ms"]), row["height"], row["org"], row["call"], details, outcome + line)

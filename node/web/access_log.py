@@ -115,7 +115,7 @@ class AccessLog:
         actor = actor_of(request, request.state.user)
         if (key := (actor.name, query)) not in self._viewed:
             fields = {"action": "stats.result", "study": study, "query": query}
-            await asyncio.to_thread(self._trail.require, "downloaded", actor=actor, **fields)
+            await asyncio.to_thread(self._trail.require, "result-read", actor=actor, **fields)
             self._viewed.add(key)
             asyncio.get_running_loop().call_later(60, self._viewed.discard, key)
 

@@ -39,7 +39,8 @@ async def model_file(request: Request, name: str) -> Response:
     """The model `JOB` or `JOB/ROUND`. The caller has checked the user's permission."""
     member: Member = request.app.state.member
     job = (await member.jobs.get(name.partition("/")[0]))["id"]
-    path, request.state.subject = await member.models.file(name), {"job": job}
+    path = await member.models.file(name)
+    request.state.subject = {"job": job, "format": path.suffix[1:]}
     return FileResponse(path, filename=f"{job[:8]}-{path.name}")
 
 
@@ -54,7 +55,7 @@ async def card_file(request: Request, job: str) -> Response:
     member: Member = request.app.state.member
     async with request.app.state.exports:
         page = await member.model_cards.create(job)
-    request.state.subject = {"job": (await member.jobs.get(job))["id"]}
+    request.state.subject = {"job": (await member.jobs.get(job))["id"], "format": "html"}
     return Response(page, media_type="text/html", headers=_attachment(f"card-{job[:8]}.html"))
 
 
@@ -70,7 +71,7 @@ async def result_file(request: Request, id_: str, kind: Format) -> Response:
     """A finished query's result. The caller has checked the user's permission."""
     member: Member = request.app.state.member
     query = await member.stats.get(id_)
-    request.state.subject = {"study": query["study"], "query": query["id"]}
+    request.state.subject = {"study": query["study"], "query": query["id"], "format": kind}
     # Otherwise the request would wait for the query.
     if query["state"] in ("waiting", "running"):
         raise InvalidArgument("This query has not finished.")

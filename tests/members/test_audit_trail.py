@@ -11,6 +11,7 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.folder.audit_trail import AuditTrail
+from node.cli.audit import _access_row, _transaction_row
 from node.cli.main import lepton
 from node.ledger.contracts.access import Operation
 from node.operator import DaemonRefused
@@ -19,8 +20,8 @@ from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
 from tests.tools.sharing import PURPOSE, add_rows, client, fetched, use_held_keys
-from tests.tools.study_cluster import study_cluster
-from tests.tools.tree_jobs import tree_job, tree_members
+from tests.tools.study_cluster import Studies, study_cluster
+from tests.tools.tree_jobs import HEADER, tree_job, tree_members, tree_rows
 
 ANN, BOB = Actor("annika", "dashboard"), Actor("bobby", "api")
 
@@ -92,12 +93,67 @@ async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepte
 
         (tmp_path / "ids.txt").write_text("p7\n")
         await member.data.exclude("rows", column="id", ids=tmp_path / "ids.txt")
+        await bench.ended(paused := await bench.ask())
         with acting_as(BOB):
             await member.studies.approve(study)
         await bench.run()
 
         uses = [(use["version"], use["approved_by"]) for use in await entries(owner, "query-answered")]
         assert uses == [("1", ["annika"]), ("2", ["annika", "bobby"])]
+        (refusal,) = await entries(owner, "query-refused", data="rows")
+        assert (refusal["fields"]["query"], refusal["source"], refusal["version"]) == (paused.hex(), "trail", "")
+        assert "paused" in refusal["details"]
+        report = json.loads(await audit(owner, "--data", "rows", "--json"))
+        (refused,) = (row for row in report["transactions"] if row["call"] == "training.refuse")
+        assert f"query {paused.hex()[:12]}" in _transaction_row(refused)[4]
+        assert (report["access"][0]["purpose"], _access_row(report["access"][0])[3]) == ("", "(own data, no grant)")
+
+
+async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
+    async with study_cluster(1, analyst=False) as bench, client(owner := bench.cluster["m1"]) as member:
+        with acting_as(ANN):
+            study = await bench.propose()
+        with acting_as(BOB):
+            await bench.approve("m1")
+            await bench.propose(name="unrelated")
+        query = (await member.stats.count()).id
+        with acting_as(ANN):
+            amendment = await bench.propose(amends=study, quota=7)
+            await member.studies.refuse(amendment.hex(), "No.")
+
+        found = await entries(owner, data="rows.csv")
+        assert [(one["event"], one["fields"].get("study"), one["outcome"]) for one in found] == [
+            ("study-proposed", study.hex(), "submitted"),
+            ("study-approved", study.hex(), "accepted"),
+            ("query-asked", study.hex(), "submitted"),
+            ("query-answered", study.hex(), ""),
+            ("result-read", study.hex(), ""),
+            ("study-proposed", amendment.hex(), "submitted"),
+            ("study-refused", amendment.hex(), "accepted"),
+        ]
+        assert (found[2]["fields"]["query"], "fingerprint" in found[2]["details"]) == (query, False)
+
+
+async def test_an_export_a_continuation_and_a_validation_belong_to_the_data_of_the_job(tmp_path):
+    async with tree_members(tmp_path, members=1) as network:
+        owner, member, bench = network.cluster["m1"], network.clients["m1"], Studies(network.cluster)
+        (owner.folder.root / "rows.csv").rename(owner.folder.root / "other.csv")
+        network.files["m1"].write_text(HEADER + tree_rows(0, 2000))
+        job = await network.propose(tree_job(rounds=2))
+        with acting_as(ANN):
+            await network.approve(job)
+        await network.ended(job)
+        await bench.propose(kinds=("validate",))
+        with acting_as(BOB):
+            await bench.approve("m1", "other.csv")
+        await member.stats.validate(job)
+        await member.models.export(job[:8], tmp_path / "trees.json")
+        continued = await member.jobs.continue_from(job)
+
+        *_, asked, use, read, export, proposal = await entries(owner, data="rows.csv")
+        assert [one["event"] for one in (asked, read, export)] == ["query-asked", "result-read", "model-export-started"]
+        assert (use["event"], use["approved_by"]) == ("query-answered", ["annika"])
+        assert [proposal["fields"][key] for key in ("job", "continues", "participants")] == [continued.id, job, ["m1"]]
 
 
 async def test_a_job_is_recorded_once_despite_a_restart(tmp_path):

@@ -94,6 +94,8 @@ async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job
         with pytest.raises(ProgramRefused, match="not allowed"):
             await m2.jobs.approve(job, scans)
         program = await m2.programs.allow(job)
+        allowed = (await m2.audit.trail())["entries"][-1]
+        assert (allowed["what"], allowed["subject"]) == ("Program allowed", f"job {job[:8]}")
         assert all(text in program.source for text in PROGRAM.values())
         assert [path.name for path in store.iterdir()] == [program.digest]
         with pytest.raises(DaemonRefused, match="only the job's participants"):

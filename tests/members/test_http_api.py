@@ -208,7 +208,9 @@ async def test_an_analyst_proposes_queries_and_downloads_with_json_alone(site, t
         (tmp_path / "fit.html").write_bytes(files["html"])
         verify_result(tmp_path / "fit.html", genesis=net.member.folder.genesis)
         downloads = [entry for entry in net.events("downloaded") if entry["fields"]["query"] == fit]
-        assert [(entry["person"], entry["fields"]["study"]) for entry in downloads] == [("ana", study)] * 7
+        assert [(entry["person"], entry["fields"]["study"]) for entry in downloads] == [("ana", study)] * 6
+        assert [entry["fields"]["format"] for entry in downloads] == [*files]
+        assert [entry["fields"]["query"] for entry in net.events("result-read")].count(fit) == 1
         assert "cholesterol" in (await analyst.error("stats.glm", formula="age ~ cholestrol"))[2]
 
         amendment = await analyst.call("studies.amend", text=await analyst.call("studies.file"), k=7)
@@ -441,7 +443,7 @@ async def test_a_result_on_a_page_is_in_the_audit_trail(site):
 
         assert (await net.http.get(f"/queries/{query}")).status_code == 200
         assert (await net.http.get("/requests/ff?live")).status_code == 404
-        entry = net.events("downloaded")[-1]
+        entry = net.events("result-read")[-1]
         assert (entry["via"], entry["fields"]["query"]) == ("dashboard", query)
 
 

@@ -50,8 +50,8 @@ def _decision(facts: Facts, transaction: Transaction, receipt: Receipt) -> Fact 
     if body.org != facts.org or body.method not in _DECISIONS.get(body.contract, ()):
         return None
     fact = facts.call(body.contract, body.method, body.payload)
-    # The daemon decides on most queries by itself.
-    return None if "query" in fact.fields else fact
+    # The daemon approves most queries by itself.
+    return None if fact.event == "query-approved" else fact
 
 
 def _jobs_and_queries(facts: Facts, ledger: SqliteReader) -> Iterator[tuple[int, Fact]]:

@@ -35,8 +35,22 @@ _APPROVALS: Final = {
     BY_RULES: "grant",
 }
 """For each event that permits uses, the field with the id that they name as their `basis`."""
-_PROPOSALS: Final = ("query-asked", "job-proposed", "task-proposed")
-_INDEXED: Final = (b'"lost": ', b'"restored"', b'"approved-second"', b'"study-resumed"')
+_PROPOSALS: Final = {
+    "query-asked": "query",
+    "study-proposed": "study",
+    "job-proposed": "job",
+    "task-proposed": "task",
+    "access-requested": "grant",
+    "agreement-drafted": "agreement",
+}
+"""For each event that creates something, the field for its id, which is that of the transaction."""
+_LOCAL_APPROVALS: Final = ("study-resumed", "task-results-released")
+_ANNOTATIONS: Final = ("outcome", "continuing")
+"""These lines are reported as part of a transaction's entry."""
+_INDEXED: Final = (
+    b'"lost": ',
+    *(f'"{event}"'.encode() for event in ("restored", "approved-second", "continuing", *_LOCAL_APPROVALS)),
+)
 _REF: Final = re.compile(rb'"ref": "([0-9a-f]+)"')
 
 
@@ -52,6 +66,22 @@ class Record:
     source: str = "trail"
     outcome: str = ""
     approved_by: list[str] = field(default_factory=list)
+
+    @property
+    def subject(self) -> str:
+        """The id of the query, job, study or task; empty if there is none."""
+        return str(next(filter(None, map(self.fields.get, ("query", "job", "study", "task"))), ""))
+
+    @property
+    def data(self) -> list[str]:
+        """The data sets and files that it concerns."""
+        data = self.fields.get("data") or []
+        return [str(name) for name in (data if isinstance(data, list) else [data])]
+
+    @property
+    def key(self) -> str:
+        """Identifies a decision in both passes."""
+        return str(self.fields.get("attempt") or (self.time_ms, self.event, self.person))
 
 
 class Report:
@@ -73,12 +103,20 @@ class Report:
         self._approvers = defaultdict[str, dict[str, None]](dict)
         self._first_approvers: dict[tuple[str, str], str] = {}
         self._proposers: dict[str, tuple[str, str]] = {}
+        self._signers: dict[str, list[str]] = {}
+        """The approvers of each decision, by `Record.key`."""
+        self._created = defaultdict[str, dict[str, str]](dict)
+        """The fields that a proposal's annotations add, by `Record.key`."""
+        self._continued: dict[str, str] = {}
+        """The job that a job continues, by the `ref` of its proposal and then by its id."""
+        self._data = defaultdict[str, set[str]](set)
+        """The data with which each subject was approved."""
         self._unrecorded = defaultdict[str, list[Record]](list)
-        for time_ms, (event, fields) in (
-            () if ledger is None else history(Facts(org, folder, ledger, is_past=True), ledger)
-        ):
-            plain = json.loads(json.dumps(fields, default=bytes.hex))
-            self._unrecorded[fields["ref"]].append(Record(time_ms, event, plain, source="ledger"))
+        self._facts = ledger and Facts(org, folder, ledger, is_past=True)
+        for time_ms, (event, fields) in history(self._facts, ledger) if self._facts and ledger else ():
+            record = Record(time_ms, event, json.loads(json.dumps(fields, default=bytes.hex)), source="ledger")
+            self._unrecorded[fields["ref"]].append(record)
+            self._data[record.subject].update(record.data)
         for path in AuditTrail(folder).files():
             self._check(path)
         for record in (*self._attempts.values(), *self._from_ledger()):
@@ -90,11 +128,29 @@ class Report:
             fields = record.fields
             if "attempt" in fields:
                 record.outcome = self._outcomes.get(str(fields["attempt"]), "unknown")
-            if isinstance(bases := fields.get("basis"), list):
+            if record.event in _PROPOSALS:
+                fields |= self._created.get(record.key, {})
+                record.outcome = "submitted" if record.outcome == "accepted" else record.outcome
+            if record.event == "approved-second":
+                record.approved_by = [str(fields.get("first")), record.person]
+            elif isinstance(bases := fields.get("basis"), list):
                 record.approved_by = [name for id_ in bases for name in self._approvers.get(str(id_), ())]
-                subject = fields.get("query") or fields.get("job") or fields.get("task")
-                record.person, record.via = self._proposers.get(str(subject), ("", ""))
+                record.person, record.via = self._proposers.get(record.subject, ("", ""))
+            else:
+                record.approved_by = self._signers.get(record.key, [])
+            if not record.data and "basis" not in fields:
+                ids = (record.subject, str(fields.get("amends", "")), str(fields.get("continues", "")))
+                if names := sorted({name for id_ in ids for name in self._data_of(id_)}):
+                    fields["data"] = names
             yield record
+
+    def _data_of(self, id_: str) -> Iterator[str]:
+        """A subject's data, or else its study's. A model also depends on the data of the jobs that it continues."""
+        seen = {""}
+        while id_ not in seen:
+            seen.add(id_)
+            yield from (own := self._data.get(id_, ()))
+            id_ = self._continued.get(id_) or (self._facts.parent(id_) if self._facts and not own else "")
 
     def _from_ledger(self) -> list[Record]:
         return sorted((one for same in self._unrecorded.values() for one in same), key=lambda one: one.time_ms)
@@ -104,7 +160,7 @@ class Report:
             # No entry is later than the day of its file.
             if path.stem >= day_of(since_ms):
                 for _, line in zip(range(length), _lines(path), strict=False):
-                    if (record := _parse(line)) is not None and record.event != "outcome":
+                    if (record := _parse(line)) is not None and record.event not in _ANNOTATIONS:
                         yield record
 
     def _check(self, path: Path) -> None:
@@ -135,15 +191,22 @@ class Report:
             self.notes.append(f"Entries that could not be written before {iso(record.time_ms)}: {fields['lost']}.")
         del self.notes[1:-WARNINGS_MAX]
         # The second approval of a job or study names it. That of a grant just precedes its transaction.
-        decision = record.person, str(fields.get("query") or fields.get("job") or fields.get("study"))
+        decision = record.person, record.subject
         if record.event == "approved-second":
             self._first_approvers[decision] = str(fields.get("first"))
-        elif record.event == "study-resumed":
-            names = filter(None, (self._first_approvers.pop(decision, ""), record.person))
-            self._approvers[resumption_id(fields.get("study"), fields.get("version"))] |= dict.fromkeys(names)
+        elif record.event == "continuing":
+            self._continued[str(fields.get("ref"))] = record.subject
+        elif record.event in _LOCAL_APPROVALS:
+            names = self._signers[record.key] = [
+                *filter(None, (self._first_approvers.pop(decision, ""), record.person))
+            ]
+            self._approvers[resumption_id(record.subject, fields.get("version"))] |= dict.fromkeys(names)
         elif record.event != "outcome" and attempt:
             self._attempts[attempt] = record
-            record.approved_by = list(filter(None, [self._first_approvers.pop(decision, "")]))
+            if previous := self._continued.pop(str(fields.get("ref")), ""):
+                self._created[attempt]["continues"] = previous
+            if record.event not in _PROPOSALS and (first := self._first_approvers.pop(decision, "")):
+                record.approved_by = [first]
         elif (call := self._attempts.pop(attempt, None)) is not None:
             transaction = str(fields.get("transaction", ""))
             result = self._outcomes[attempt] = self._final(transaction, str(fields.get("result")))
@@ -162,13 +225,18 @@ class Report:
         """Remember who approved or proposed something."""
         if record.source == "trail" and (known := self._note_recorded(str(record.fields.get("ref")))):
             transaction = transaction or known.fields.get("transaction", "")
+        if record.person and (record.approved_by or record.event in _APPROVALS):
+            self._signers[record.key] = [*record.approved_by, record.person]
         if record.event in _APPROVALS:
             # An authorization has the id of its transaction.
             id_ = record.fields.get(_APPROVALS[record.event]) or transaction or record.fields.get("transaction")
             name = "(access rules)" if record.event == BY_RULES else record.person or UNKNOWN_PERSON
             self._approvers[str(id_)] |= dict.fromkeys([*record.approved_by, name])
-        if record.event in _PROPOSALS and transaction:
+        if (kind := _PROPOSALS.get(record.event)) and transaction:
             self._proposers[transaction] = record.person, record.via
+            record.fields[kind] = self._created[record.key][kind] = transaction
+            self._continued[transaction] = self._created[record.key].get("continues", "")
+        self._data[record.subject].update(record.data)
 
     def _note_recorded(self, ref: str) -> Record | None:
         """Drop the ledger's counterpart of an entry. Of equal calls, the older ones may precede the trail."""

@@ -196,6 +196,7 @@ class MemberNode(LedgerNode):
                 self.training.job_keys,
                 self.submitter.tell,
                 self._gate.why_paused,
+                self.auditor.on_refusal,
             ),
             self.training.results,
             self._sign_off,

@@ -85,6 +85,11 @@ class Auditor(Capability):
         if job.id.hex() not in self._recorded:
             await self._use(self._facts.job(job) if job.study is None else self._facts.query(job), job.proposed_ms or 0)
 
+    async def on_refusal(self, query: JobView, payload: bytes) -> None:
+        """Call after the daemon has refused a query by itself, which it may repeat."""
+        with suppress(LearnerError):
+            await self._use(self._facts.call("training", "refuse", payload), query.proposed_ms)
+
     async def on_task(self, id_: Digest, data: str, version: int) -> None:
         """Call before a task reads a data set. Raises `LearnerError`."""
         task = tasks.task(view(self._facts.state, tasks.NAME), id_)

@@ -5,6 +5,7 @@ the recorded ones by their field `ref`. A use's field `basis` has the ids of the
 """
 
 import json
+import re
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -71,7 +72,7 @@ CALL_EVENTS: Final = {
 }
 """A method's variants, such as `approve-secure`, have its event. Any other call is `transaction-sent`."""
 _COPIED: Final = {
-    **{name: name for name in ("name", "purpose", "version", "protocol", "unit")},
+    **{name: name for name in ("name", "purpose", "version", "protocol", "unit", "participants", "amends")},
     **{"title": "name", "why": "reason", "recipient": "org", "holder": "org", "commitment": "fingerprint"},
 }
 """A payload's attributes, and the fields that they become."""
@@ -98,7 +99,7 @@ class Facts:
         """A transaction of this member, which may be malformed."""
         name, call = f"{contract}.{method}", payload_of(contract, method, payload)
         event = CALL_EVENTS.get(name) or CALL_EVENTS.get(name.partition("-")[0])
-        fields: Fields = {"ref": digest("lepton/audit", name.encode(), payload).hex()[:32]}
+        fields: Fields = {"ref": call_ref(contract, method, payload)}
         if event is None or call is None:
             event, fields["method"] = "transaction-sent", name
         # Variants of a method wrap its payload.
@@ -112,12 +113,22 @@ class Facts:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
         if name == "studies.ask" and call is not None:
             fields |= {"org": self.org, "question": _question(call.recipe)}
-        return Fact(event.replace("job", "query") if "query" in fields else event, fields)
+            if (validated := _validated(call.recipe)) is not None:
+                fields["data"] = self._job_data(validated).get("data")
+        event = event.replace("job", "query") if "query" in fields else event
+        if event in ("query-asked", "query-refused", "query-cancelled"):
+            # These would suggest that rows were read.
+            fields = {key: value for key, value in fields.items() if key not in ("version", "fingerprint")}
+        return Fact(event, fields)
 
     def query(self, query: JobView) -> Fact:
         """A query that reads this member's data."""
         fields = self._job(query)
-        basis = [query.study, resumption_id(fields["study"].hex(), fields.get("version")), query.id]
+        validated, resumption = (
+            _validated(query.terms.recipe),
+            resumption_id(fields["study"].hex(), fields.get("version")),
+        )
+        basis = [validated, query.id] if validated else [query.study, resumption, query.id]
         return Fact("query-answered", {"ref": query.id.hex(), **fields, "basis": basis})
 
     def job(self, job: JobView) -> Fact:
@@ -166,6 +177,14 @@ class Facts:
         fields = {"data": basis.data, "org": basis.recipient, "purpose": basis.purpose or None}
         return {"grant": id_, **fields, "operation": operation}
 
+    def parent(self, id_: str) -> str:
+        """The id of a query's study, or of the study that an amendment replaces; otherwise empty."""
+        if not re.fullmatch("[0-9a-f]{64}", id_):
+            return ""
+        query = training.job(view(self.state, training.CONTRACT), key := Digest(bytes.fromhex(id_)))
+        study = studies.study(view(self.state, studies.CONTRACT), key)
+        return ((query.study if query else study.terms.amends if study else None) or b"").hex()
+
     def _subject(self, call: Any) -> Fields:
         """What a payload refers to."""
         approval = call if isinstance(call, training.Approve | studies.Approve) else None
@@ -201,22 +220,34 @@ class Facts:
             return {"job": job.id, **fields, **self.approved_data(job.id, approval or self._own_approval(job))}
         study = studies.study(view(self.state, studies.CONTRACT), job.study)
         assert study is not None, "a query belongs to a study"
-        data = self.approved_data(study.id, study.approval_of(self.org))
-        with suppress(AnalyticsError):
-            if isinstance(asked := decode_recipe(job.terms.recipe), Validate):
-                validated = Digest(bytes.fromhex(asked.job))
-                own = self._own_approval(training.job(view(self.state, training.CONTRACT), validated))
-                data = self.approved_data(validated, own)
+        validated = _validated(job.terms.recipe)
+        data = self._job_data(validated) if validated else self.approved_data(study.id, study.approval_of(self.org))
         question = _question(job.terms.recipe)
         return {"query": job.id, "study": study.id, **fields, "name": study.terms.name, "question": question, **data}
+
+    def _job_data(self, id_: Digest) -> Fields:
+        return self.approved_data(id_, self._own_approval(training.job(view(self.state, training.CONTRACT), id_)))
 
     def _own_approval(self, job: JobView | None) -> training.Approval | None:
         return next((approval for approval in (job.approvals if job else ()) if approval.org == self.org), None)
 
 
+def call_ref(contract: str, method: str, payload: bytes) -> str:
+    """The field `ref` of a transaction's entry."""
+    return digest("lepton/audit", f"{contract}.{method}".encode(), payload).hex()[:32]
+
+
 def resumption_id(study: object, version: object) -> str:
     """The `basis` of a study's queries on the version with which it was resumed."""
     return f"{study}@{version}"
+
+
+def _validated(recipe: bytes) -> Digest | None:
+    """The job whose data a `validate` query reads in place of its study's."""
+    with suppress(AnalyticsError):
+        if isinstance(asked := decode_recipe(recipe), Validate):
+            return Digest(bytes.fromhex(asked.job))
+    return None
 
 
 def _question(recipe: bytes) -> str:

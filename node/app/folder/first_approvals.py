@@ -55,8 +55,8 @@ class Decision(BaseModel, frozen=True):
     @property
     def trail_fields(self) -> dict[str, str | None]:
         """What identifies the decision in the audit trail. The options are omitted, because they may quote values."""
-        field = {"query": "job", "allow-without": "study", "resume": "study"}.get(self.kind, self.kind)
-        subject = self.subject if field in ("job", "study", "task") else None
+        field = {"allow-without": "study", "resume": "study"}.get(self.kind, self.kind)
+        subject = self.subject if field in ("job", "query", "study", "task") else None
         return {"what": self.title, field: subject, "data": dict(self.terms).get("data")}
 
 

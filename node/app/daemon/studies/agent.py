@@ -52,6 +52,7 @@ class QueryAgent(Capability):
         keys: JobKeyStore,
         submit: Callable[[str, str, bytes], Awaitable[None]],
         why_paused: Callable[[], str | None],
+        on_refusal: Callable[[JobView, bytes], Awaitable[None]],
     ) -> None:
         """`submit` may be repeated until the ledger records the call."""
         self._org = org
@@ -61,6 +62,7 @@ class QueryAgent(Capability):
         self._keys = keys
         self._submit = submit
         self._why_paused = why_paused
+        self._on_refusal = on_refusal
         self._wake = asyncio.Event()
         self._loading: dict[Digest, asyncio.Task[None]] = {}
 
@@ -136,6 +138,7 @@ class QueryAgent(Capability):
     async def _refuse(self, query: JobView, why: str) -> None:
         refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())
         await self._submit(training.CONTRACT, "refuse", encode(refusal))
+        await self._on_refusal(query, encode(refusal))
 
     async def _load(self, study: StudyView) -> None:
         """Read the rows while the query starts. If that fails, its first round tries again and reports the error."""

@@ -119,6 +119,40 @@ async def test_a_use_names_both_approvers_but_nobody_whose_approval_was_rejected
     assert (await member_of(trail).audit.trail())["summary"][0]["approved_by"] == ["ann", "bob"]
 
 
+@pytest.mark.parametrize(
+    ("event", "subject", "attempt"),
+    [
+        ("job-approved", {"job": "ab"}, "1"),
+        ("query-approved", {"query": "ab"}, "1"),
+        ("agreement-signed", {}, "1"),
+        ("study-resumed", {"study": "ab"}, None),
+        ("task-results-released", {"task": "ab"}, None),
+    ],
+)
+async def test_a_final_approval_names_both_approvers(trail, event, subject, attempt):
+    trail.record("approved-second", actor=ANN, **subject, first="bob (on the server)")
+    trail.record(event, actor=ANN, attempt=attempt, **subject)
+    trail.record("outcome", attempt="1", result="accepted")
+
+    found = [
+        (one["event"], one["approved_by"]) for one in (await member_of(trail).audit.trail(person="bob"))["entries"]
+    ]
+    assert found == [(name, ["bob (on the server)", "ann"]) for name in ("approved-second", event)]
+
+
+async def test_reading_a_result_and_downloading_its_file_differ_and_belong_to_the_data(trail):
+    trail.record("query-approved", query="cd", data="rows.csv", attempt="1")
+    trail.record("result-read", query="cd", action="stats.result")
+    trail.record("downloaded", query="cd", action="stats.download", format="xlsx")
+    trail.record("downloaded", query="ef", action="stats.download", format="csv")
+
+    _, *found = (await member_of(trail).audit.trail(data="rows.csv"))["entries"]
+    assert [(one["what"], one["subject"]) for one in found] == [
+        ("Result read", "query cd"),
+        ("Result file downloaded", "query cd, as XLSX"),
+    ]
+
+
 def test_fields_are_bounded(trail):
     trail.record("e" * 10**5, text="x" * 10**6, items=[["y" * 10**4]] * 10**3, **{f"f{at}": at for at in range(999)})
 
