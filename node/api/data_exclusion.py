@@ -2,12 +2,12 @@
 
 import shlex
 from collections.abc import Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from node.api.data import Excluded
-from node.api.data_filtering import Table, find_excluded, retire, without_excluded
+from node.api.data_filtering import find_excluded, retire, stored_table, without_excluded
 from node.api.data_registration import NewVersion, add_version, publish_version
 from node.api.data_uses import Use, uses_of
 from node.api.data_versions import read_replicas
@@ -28,14 +28,16 @@ from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.operator import OperatorError, Outcome
 from node.operator.actor import caller
-from node.tables import TableSource
-from node.tables.ids import Matches, clean_ids, read_ids
+from node.tables import TableError, parse_read_as
+from node.tables.ids import Matches, clean_ids, columns_with, read_ids
 
 
 @dataclass(slots=True)
 class _Survey:
     """Where the persons are."""
 
+    exclusions: Exclusions
+    """With what the versions have shown about the ids."""
     matches: Matches | None = None
     """In the latest version; None if all lists were applied to it already."""
     found: set[str] = field(default_factory=set)
@@ -49,17 +51,17 @@ async def exclude(
 ) -> Excluded:
     """See `Data.exclude`."""
     vault, folder = await session.vault(), Folder(session.folder)
+    by, *others = sorted({"codes", "labels"} & set(read_as)) or [""]
+    if others:
+        raise InvalidArgument("pass either --read-as codes or --read-as labels")
     if not isinstance(ids, Path | str):
         listed = clean_ids(map(_id_text, ids), "the list")
     else:
-        listed = await run_in_thread(lambda: read_ids(Path(ids), column))
+        listed = await run_in_thread(lambda: read_ids(Path(ids), column, by, session.say))
     latest = _latest(vault, name)
     with vault.exclusions.locked(name := latest.name):
-        latest, before = _latest(vault, name), vault.exclusions.read(name)
-        known = {id_ for entry in before.lists if entry.column == column for id_ in entry.ids}
-        new = tuple(id_ for id_ in listed if id_ not in known)
-        lists = (*before.lists, IdList(column, new)) if new else before.lists
-        after = replace(before, lists=lists, read_as=tuple(read_as) or before.read_as)
+        latest = _latest(vault, name)
+        after, new = _extended(vault.exclusions.read(name), IdList(column, tuple(listed), by), read_as)
         registered = _registered(folder, latest.data)
         survey = await run_in_thread(lambda: _survey(vault, folder, latest, after, registered))
         matches, unmatched = survey.matches, tuple(id_ for id_ in new if id_ not in survey.found)
@@ -72,8 +74,12 @@ async def exclude(
         effects = [use.effect for use in uses] + ["All members see that there is a new version."] * bool(
             rows and registered
         )
+        if len(unmatched) == len(listed):
+            session.say(warning := await run_in_thread(lambda: _no_match_warning(vault, latest, column, new, after)))
+            words = f"No id matches column {column}. {words}"
+            effects.insert(0, warning)
         session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(effects)))
-        await run_in_thread(lambda: _stop_uses(vault, folder, name, after, survey, uses))
+        await run_in_thread(lambda: _stop_uses(vault, folder, name, survey, uses))
         fields = {"data": latest.data, "column": column, "ids": len(new), "rows": rows}
         AuditTrail(folder).record("persons-excluded", actor=caller(), **fields, stopped=[use.name for use in uses])
         version = await run_in_thread(lambda: _add(vault, folder, latest, matches)) if matches and rows else latest
@@ -82,6 +88,12 @@ async def exclude(
     outcome = await _publish(session, vault, version, registered) if registered else None
     _say_what_remains(session, vault, name, survey.retired)
     is_pending = bool(registered) and outcome is None and all(entry.commitment != version.root for entry in registered)
+    if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
+        is_pending = True
+        session.say(
+            f"WARNING: version {version.number} still has to be registered, and replicas of earlier ones may still be "
+            f"served: this folder's ledger lacks {name}, as after a restore. Repeat this command once it has caught up"
+        )
     return Excluded(version.number, rows, unmatched, tuple(use.name for use in uses), outcome, is_pending)
 
 
@@ -98,10 +110,25 @@ def _latest(vault: Vault, name: str) -> Version:
     return records.version(short_name)
 
 
-def _table(vault: Vault, version: Version) -> Table:
-    title = f"version {version.number} of {version.name}"
-    source = TableSource(title, version.kind, version.plain_bytes, lambda: vault.inspect(version))
-    return Table(source, vault.files(version)[0].path, version.columns)
+def _extended(before: Exclusions, given: IdList, read_as: Sequence[str]) -> tuple[Exclusions, tuple[str, ...]]:
+    """The record with these ids, and those that are new. Repeating ids can settle whether they are codes or labels."""
+    lists, known = list(before.lists), set[str]()
+    for at, entry in enumerate(lists):
+        if entry.column == given.column and entry.by in ("", given.by) and set(entry.ids) & set(given.ids):
+            lists[at] = replace(entry, by=given.by)
+            known.update(entry.ids)
+    if new := tuple(id_ for id_ in given.ids if id_ not in known):
+        lists.append(replace(given, ids=new))
+    hints = [hint for hint in read_as if hint != given.by] or [hint for hint in before.read_as if hint != "codes"]
+    return replace(before, lists=tuple(lists), read_as=(*hints, *["codes"] * (given.by == "codes"))), new
+
+
+def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[str], exclusions: Exclusions) -> str:
+    advice = "Check --column."
+    with suppress(TableError):
+        if names := columns_with(stored_table(vault, latest).source, ids, parse_read_as(exclusions.read_as)):
+            advice = f"Did you mean --column {' or '.join(names[:5])}? Ids match there."
+    return f"WARNING: NO ID MATCHES column {column}. {advice} If you go on, every later version needs column {column}."
 
 
 def _registered(folder: Folder, data: str) -> list[sharing.DataSet]:
@@ -114,7 +141,7 @@ def _registered(folder: Folder, data: str) -> list[sharing.DataSet]:
 def _survey(
     vault: Vault, folder: Folder, latest: Version, exclusions: Exclusions, registered: Sequence[sharing.DataSet]
 ) -> _Survey:
-    survey, stored = _Survey(), vault.records.look(latest.name)[0]
+    survey, stored = _Survey(exclusions), vault.records.look(latest.name)[0]
     # A replica or a backup could bring these back.
     survey.retired = {entry.commitment for entry in registered} - {version.root for version in stored}
     for version in reversed(stored):
@@ -122,16 +149,19 @@ def _survey(
             survey.retired.add(version.root)
             continue
         try:
-            table = _table(vault, version)
+            table = stored_table(vault, version)
             made = next((entry for entry in exclusions.filtered if entry.root == version.root), None)
             if not (lists := exclusions.lists[made.lists if made else 0 :]):
                 continue
-            matches = find_excluded(table, lists, exclusions.read_as)
+            matches = find_excluded(table, lists, exclusions)
         except ExplainedError:
             if version == latest:
                 raise
             survey.retired.add(version.root)
             continue
+        if matches.seen != exclusions.seen:
+            # Any version can show that 7 and 007 are two persons.
+            return _survey(vault, folder, latest, replace(exclusions, seen=matches.seen), registered)
         survey.found |= matches.found
         survey.matches = matches if version == latest else survey.matches
         if matches.found:
@@ -163,12 +193,10 @@ def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
         yield f"already excluded: {counted(repeated, 'id')}"
 
 
-def _stop_uses(
-    vault: Vault, folder: Folder, name: str, exclusions: Exclusions, survey: _Survey, uses: Iterable[Use]
-) -> None:
+def _stop_uses(vault: Vault, folder: Folder, name: str, survey: _Survey, uses: Iterable[Use]) -> None:
     # An earlier release would ignore the exclusion.
     raise_folder_format(folder)
-    for fingerprint in survey.retired - retire(vault, folder, name, exclusions, survey.tables):
+    for fingerprint in survey.retired - retire(vault, folder, name, survey.exclusions, survey.tables):
         vault.exclusions.retire(fingerprint, name)
     for withdrawal in filter(None, (use.withdrawal for use in uses)):
         WithdrawalFiles(folder).add(withdrawal)
@@ -177,7 +205,7 @@ def _stop_uses(
 def _add(vault: Vault, folder: Folder, latest: Version, matches: Matches) -> Version:
     new = NewVersion(latest.name, latest.label, latest.purpose, latest.place, None, ())
     try:
-        with without_excluded(vault, folder, new.name, _table(vault, latest), matches) as addition:
+        with without_excluded(vault, folder, new.name, stored_table(vault, latest), matches) as addition:
             return addition.add(lambda rows: add_version(vault, rows, new, lambda count: None, vault.origin(latest)))
     except (ExplainedError, OSError) as error:
         raise InvalidArgument(

@@ -7,7 +7,7 @@ import hashlib
 import io
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
@@ -18,7 +18,8 @@ from node.analytics.data.row_sets import without_rows
 from node.app.folder.exclusions import copies_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import History, StudyRecords
-from node.base.table_formats import TABLE_KINDS
+from node.base.errors import ExplainedError
+from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
 from node.base.types import Digest
 from node.common.units import counted
 from node.edge.databases.scratch import ScratchFile
@@ -29,7 +30,7 @@ from node.edge.vault.reading import ChunkReader
 from node.edge.vault.sources import IMAGES
 from node.tables import TableError, TableSource, parse_read_as
 from node.tables.ids import Matches, find_persons
-from node.tables.removal import copy_rows, vanishing_values
+from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,19 +58,28 @@ class Addition:
         return add_version(self.content) if self.recording is None else self.recording(add_version)
 
 
-def find_excluded(table: Table, lists: Sequence[IdList], read_as: Sequence[str]) -> Matches:
+def stored_table(vault: Vault, version: Version) -> Table:
+    """A version, even if it is retired."""
+    title = f"version {version.number} of {version.name}"
+    source = TableSource(title, version.kind, version.plain_bytes, lambda: vault.inspect(version))
+    return Table(source, vault.files(version)[0].path, version.columns)
+
+
+def find_excluded(table: Table, lists: Sequence[IdList], exclusions: Exclusions) -> Matches:
     """The rows of the persons in these lists, of which there is at least one."""
     if table.source.kind not in TABLE_KINDS.values():
         raise SourceRefused(f"{table.source.name} is not a table, so it has no column {lists[0].column}")
-    by_column: dict[str, list[str]] = {}
+    groups: dict[tuple[str, str], list[str]] = {}
     for entry in lists:
-        by_column.setdefault(entry.column, []).extend(entry.ids)
-    each = [find_persons(table.source, column, ids, parse_read_as(read_as)) for column, ids in by_column.items()]
+        groups.setdefault((entry.column, entry.by), []).extend(entry.ids)
+    read_as, seen = parse_read_as(exclusions.read_as), exclusions.seen
+    each = [find_persons(table.source, column, ids, read_as, by, seen) for (column, by), ids in groups.items()]
     return Matches(
         each[0].numbers,
         np.logical_or.reduce([matches.is_listed for matches in each]),
         frozenset().union(*(matches.found for matches in each)),
         tuple(note for matches in each for note in matches.notes),
+        seen.union(*(matches.seen for matches in each)),
     )
 
 
@@ -101,7 +111,7 @@ def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iter
         yield Addition(content)
         return
     try:
-        matches = find_excluded(table, records[name].lists, records[name].read_as)
+        matches = find_excluded(table, records[name].lists, records[name])
     except (TableError, SourceRefused) as error:
         raise SourceRefused(f"cannot keep the excluded persons out of {name}, so nothing was added: {error}") from error
     note = f"left out {counted(int(matches.is_listed.sum()), 'row')} of persons who are excluded from {name}"
@@ -109,6 +119,15 @@ def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iter
         addition = Addition(content)
         if matches.found:
             addition = stack.enter_context(without_excluded(vault, folder, name, table, matches))
+        if (matches.found or records[name].filtered) and (same := _as_latest(vault, name, addition.content, stack)):
+
+            def add(add_version: Callable[[Content], Version]) -> Version:
+                tables = [(content.plain_bytes, table.sha256())] if matches.found else []
+                retire(vault, folder, name, replace(records[name], seen=matches.seen), tables)
+                # The vault then finds the duplicate, as it does without padding.
+                return add_version(same)
+
+            addition = Addition(same, (), add)
         yield replace(addition, notes=(note, *matches.notes))
 
 
@@ -129,7 +148,7 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
 
     def add(add_version: Callable[[Content], Version]) -> Version:
         # Before the version exists, so that it is never used without this record.
-        record = replace(exclusions, filtered=(*exclusions.filtered, made))
+        record = replace(exclusions, filtered=(*exclusions.filtered, made), seen=exclusions.seen | matches.seen)
         retire(vault, folder, name, record, [(table.source.size_bytes, made.parent)])
         _carry_history(StudyRecords(folder.approvals, vault.sealer), made, matches)
         version = add_version(content)
@@ -143,6 +162,24 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
         file_name = table.file_name if copy.kind == table.source.kind else f"{Path(table.file_name).stem}.{copy.kind}"
         content = Stream(file_name, copy.kind, table.columns, copy.size_bytes, files[-1].read_at)
         yield Addition(content, (), add)
+
+
+def _as_latest(vault: Vault, name: str, content: Content, stack: ExitStack) -> Stream | None:
+    """The content of the latest version, if that is usable and has the same rows."""
+
+    def read_at(offset: int, count: int) -> bytes:
+        file.seek(offset)
+        return file.read(count)
+
+    with suppress(ExplainedError):
+        file = stack.enter_context(vault.open(latest := vault.records.version(name)))
+        table, read_as = stored_table(vault, latest), parse_read_as(vault.exclusions.read(name).read_as)
+        # The column types of a CSV file follow from its rows, including the removed ones.
+        has_types = content.kind == "csv" or content.columns == latest.columns
+        is_alike = has_types and content.kind in (latest.kind, *STATISTICAL_KINDS)
+        if is_alike and has_same_rows(_source_of(content), table.source, read_as):
+            return Stream(table.file_name, latest.kind, latest.columns, latest.plain_bytes, read_at)
+    return None
 
 
 def _describe(table: Table, copy: TableSource, matches: Matches, exclusions: Exclusions) -> Filtered:

@@ -2,7 +2,8 @@
 
 import io
 import re
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -15,18 +16,21 @@ from node.base.table_formats import TABLE_KINDS
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
 from node.tables.layout import SEPARATORS, is_na
-from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, match_ids
-from node.tables.matching import match_names
+from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, match_ids, without_point_zero
+from node.tables.matching import fold, match_names
 from node.tables.normalization import BLANKS
 from node.tables.raw import Numbers, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
+from node.tables.readstat.stored import open_variables
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import plain
 
 _ROUNDED: Final = re.compile(r"-?[0-9](\.[0-9]{1,14})?[eE]\+0?(1[1-9]|[2-9][0-9])")
 """From 10¹¹ on, Excel writes numbers in this form, and drops digits."""
 _EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): EXACT_INTEGER_MAX}
+_ESCAPED: Final = re.compile(r"""^('|=")|"$""")
+"""Spreadsheets keep an id as text with '007 or ="007"."""
 _LOST_DIGITS: Final = "are floating-point numbers that may have lost digits; export them as integers or text"
 
 
@@ -41,20 +45,26 @@ class Matches:
     found: frozenset[str]
     """The ids that have a row."""
     notes: tuple[str, ...]
+    seen: frozenset[tuple[str, str, str | None]]
+    """What later tables may not show: (column, an excluded code, its label) or (column, an id that stays, None)."""
 
 
-def read_ids(path: Path, column: str) -> list[str]:
+def read_ids(path: Path, column: str, by: str = "", say: Callable[[str], None] = lambda note: None) -> list[str]:
     """The ids in a file that has one on each line, or in a table that has the column. Raises `TableError`."""
     source = file_source(path) if path.suffix.lower() in TABLE_KINDS else replace(_any_file(path), kind="csv")
     if source.kind != "csv":
-        return clean_ids(_read_column(source, column, AUTO_DETECT)[1], source.name)
+        return clean_ids(_read_column(source, column, ReadAs(codes=by == "codes"), say)[1], source.name)
     text = b"".join(piece for piece, _ in text_pieces(source, find_encoding(source))).decode(errors="replace")
     lines = [line.strip(BLANKS + SEPARATORS + "\n\x1a") for line in io.StringIO(text, newline=None)]
-    if not any(separator in line for line in lines for separator in SEPARATORS):
+    # A title or a comment doesn't make a table. It counts as an id, so the user sees that it is unmatched.
+    rest = [line for at, line in enumerate(lines) if line[:1] != "#" and (at or " " not in line or not any(lines[1:]))]
+    fields = re.split(f"[{re.escape(SEPARATORS)}]", "".join(lines[:1]))
+    is_header = len(fields) > 1 and any(match_names([column], [field.strip('" ')]) for field in fields)
+    if not is_header and not any(separator in line for line in rest for separator in SEPARATORS):
         ids = [line.removeprefix('"').removesuffix('"') for line in lines]
         return clean_ids((id_ for id_ in ids if not match_names([column], [id_.lstrip("\ufeff")])), source.name)
     try:
-        texts = _read_column(source, column, AUTO_DETECT)[1]
+        texts = _read_column(source, column, AUTO_DETECT, say)[1]
     except TableError as error:
         raise TableError(f"{error}\nWrite one id on each line, or use a table with the column {column}") from error
     return clean_ids(texts, source.name)
@@ -72,25 +82,121 @@ def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:
     return ids
 
 
-def find_persons(source: TableSource, column: str, ids: Sequence[str], read_as: ReadAs = AUTO_DETECT) -> Matches:
-    """Find the rows whose cell in the column matches one of the ids. Raises `TableError`."""
-    numbers, texts = _read_column(source, column, read_as)
+def find_persons(
+    source: TableSource,
+    column: str,
+    ids: Sequence[str],
+    read_as: ReadAs = AUTO_DETECT,
+    by: str = "",
+    seen: Collection[tuple[str, str, str | None]] = (),
+) -> Matches:
+    """Find the rows whose cell in the column matches one of the ids. Raises `TableError`.
+
+    `by` is `codes` or `labels` if the user has said which the ids are. `seen` is from the matches in earlier tables.
+    """
+    numbers, codes = _read_column(source, column, replace(read_as, codes=True))
+    labels = _value_labels(source, column, read_as)
+    named = [labels.get(code or "", code) for code in codes] if labels else codes
+    if labels and not by:
+        texts = _shown(source, column, ids, read_as, codes, named)
+    else:
+        texts = codes if by == "codes" else named
     distinct = list(filter(None, dict.fromkeys(texts)))
     if any(map(_ROUNDED.fullmatch, distinct)):
         raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
     pairs, similar = match_ids(ids, distinct)
+    others = {text for name, text, label in seen if name == column and label is None}
+    spared = {(id_, text) for id_, text in pairs if _spelling(id_) != _spelling(text) and _spelling(text) in others}
+    pairs = [pair for pair in pairs if pair not in spared]
+    similar += sorted({text for _, text in spared} - {text for _, text in pairs})
+    learned: set[tuple[str, str, str | None]] = {(column, _spelling(text), None) for text in similar}
+    if by == "codes":
+        earlier = {code: label for name, code, label in seen if name == column and label is not None}
+        _require_same_codes(source.name, column, earlier, set(zip(codes, named, strict=True)))
+        uses = Counter(labels.values())
+        learned |= {(column, code, labels[code]) for _, code in pairs if code in labels and uses[labels[code]] == 1}
     matched, notes = {text for _, text in pairs}, []
     if respelled := [f"{id_!r} matches {text!r}" for id_, text in pairs if id_ != text]:
         notes.append(f"some ids have another spelling in {source.name}: {listed(respelled, 'ids')}")
     if similar:
         notes.append(
-            f"WARNING: {source.name} spells some ids in several ways, which count as different persons. These stay, "
-            f"unless you list them too: {listed(list(map(repr, similar)), 'ids')}"
+            f"WARNING: some ids have been spelled in several ways, which count as different persons. These stay in "
+            f"{source.name}, unless you list them too: {listed(list(map(repr, similar)), 'ids')}"
+        )
+    escaped = {bare: text for text in distinct if text not in matched and (bare := _ESCAPED.sub("", text)) != text}
+    if escaped and (alike := _matching(ids, escaped)):
+        notes.append(
+            f"WARNING: these ids in {source.name} resemble excluded ones, but stay unless you list them too: "
+            f"{listed(sorted(escaped[bare] for bare in alike), 'ids')}"
         )
     if unknown := sum(not text or is_na(text) for text in texts):
         notes.append(f"WARNING: rows without an id cannot be matched, and stay. {source.name} has {unknown:,}")
     is_listed = np.fromiter((text in matched for text in texts), np.bool_, len(texts))
-    return Matches(numbers, is_listed, frozenset(id_ for id_, _ in pairs), tuple(notes))
+    return Matches(numbers, is_listed, frozenset(id_ for id_, _ in pairs), tuple(notes), frozenset(learned))
+
+
+def columns_with(source: TableSource, ids: Sequence[str], read_as: ReadAs) -> list[str]:
+    """The columns that have the most of these ids, if any has one. Raises `TableError`."""
+    names = column_names(source, read_as)
+    found: dict[str, set[str]] = {name: set() for name in names}
+    for batch in open_rows(source, columns=names, texts=dict.fromkeys(names, ()), read_as=read_as).batches:
+        for name, cells in zip(batch.cells.schema.names, map(plain, batch.cells.columns), strict=True):
+            if pa.types.is_string(cells.type) or pa.types.is_primitive(cells.type) or pa.types.is_decimal(cells.type):
+                found[name] |= _matching(ids, cell_texts(pc.unique(cells)))
+    most = max(map(len, found.values()))
+    return [name for name in names if most and len(found[name]) == most]
+
+
+def _spelling(text: str) -> str:
+    return without_point_zero(fold(text))
+
+
+def _matching(ids: Sequence[str], texts: Iterable[str | None]) -> set[str]:
+    """The texts that are some spelling of an id."""
+    pairs, similar = match_ids(ids, list(filter(None, dict.fromkeys(texts))))
+    return {*(text for _, text in pairs), *similar}
+
+
+def _value_labels(source: TableSource, column: str, read_as: ReadAs) -> dict[str, str]:
+    file = open_variables(source, read_as.encoding)
+    variables = {variable.name: variable.value_labels for variable in file.variables} if file else {}
+    labels = (pair for name in match_names([column], list(variables)) for pair in variables[name].items())
+    return {code if isinstance(code, str) else without_point_zero(str(code)): label for code, label in labels}
+
+
+def _shown(
+    source: TableSource,
+    column: str,
+    ids: Sequence[str],
+    read_as: ReadAs,
+    codes: list[str | None],
+    named: list[str | None],
+) -> list[str | None]:
+    """The codes or the labels, whichever Lepton shows. Raises `TableError` if the others name further rows."""
+    rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=replace(read_as, codes=False))
+    shown, hidden = (named, codes) if column in rows.value_labels else (codes, named)
+    in_shown, in_hidden = _matching(ids, shown), _matching(ids, hidden)
+    for code, label, one, other in zip(codes, named, shown, hidden, strict=True):
+        if other in in_hidden and one not in in_shown:
+            raise TableError(
+                f"the ids could be codes or value labels, which name different rows in column {column} of "
+                f"{source.name}: code {code} has the label {label!r}. Run lepton data exclude with these ids and "
+                "--read-as labels or --read-as codes"
+            )
+    return shown
+
+
+def _require_same_codes(
+    name: str, column: str, earlier: dict[str, str], pairs: Iterable[tuple[str | None, str | None]]
+) -> None:
+    codes = {label: code for code, label in earlier.items()}
+    for code, label in pairs:
+        is_relabelled = code != label and earlier.get(code or "", label) != label
+        if is_relabelled or codes.get(label or "", code) != code:
+            raise TableError(
+                f"persons were excluded by their codes, but column {column} of {name} codes {label!r} differently. "
+                "Export it with the earlier codes, and without value labels if those have changed"
+            )
 
 
 def _any_file(path: Path) -> TableSource:
@@ -99,9 +205,13 @@ def _any_file(path: Path) -> TableSource:
     return TableSource(path.name, "csv", path.stat().st_size, lambda: path.open("rb"))
 
 
-def _read_column(source: TableSource, column: str, read_as: ReadAs) -> tuple[Numbers, list[str | None]]:
-    """Each row's number and id. Value labels don't replace the ids."""
-    rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=replace(read_as, codes=True))
+def _read_column(
+    source: TableSource, column: str, read_as: ReadAs, say: Callable[[str], None] = lambda note: None
+) -> tuple[Numbers, list[str | None]]:
+    """Each row's number and id."""
+    rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=read_as)
+    for note in rows.notes:
+        say(f"{source.name}: {note}")
     if column not in rows.names:
         raise TableError(f"{source.name} has no column {column}; it has {listed(column_names(source, read_as))}")
     if rows.broken is not None:

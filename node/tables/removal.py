@@ -4,7 +4,9 @@ A copy is padded to the size of the original, because sizes are published, and t
 """
 
 import io
+import json
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -13,15 +15,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import parquet
 
-from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.errors import TableError
 from node.tables.matcher import cell_texts, without_point_zero
-from node.tables.parquet import read_parquet
 from node.tables.raw import Batch, Numbers
 from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_raw, open_rows
-from node.tables.readstat.parser import StatisticalFile
-from node.tables.readstat.stored import METADATA_KEY, StoredVariables, with_stored_values
+from node.tables.readstat.stored import open_variables, with_stored_values
+from node.tables.remarks import without_empty_rows
 from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
 
@@ -38,10 +38,13 @@ def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store)
     raw = open_raw(source, replace(read_as, units=()))
     if raw.copy is not None:
         copy = store(source.kind, raw.copy(set(kept.tolist())))
-    elif source.kind in STATISTICAL_KINDS or METADATA_KEY in raw.metadata:
-        copy = store("parquet", _parquet([_with_variables(source, kept, read_as)], source.size_bytes))
+    elif (file := open_variables(source, read_as.encoding)) is not None:
+        batches = open_raw(source, ReadAs(encoding=read_as.encoding)).batches()
+        table = with_stored_values(pa.Table.from_batches([batch.cells for batch in batches]), file, kept)
+        copy = store("parquet", _parquet([table], source.size_bytes))
     else:
-        parts = (cells.replace_schema_metadata(dict(raw.metadata)) for cells in _selected(raw.batches(), kept))
+        metadata = _pandas_layout(raw.metadata.get(b"pandas", b""))
+        parts = (cells.replace_schema_metadata(metadata) for cells in _selected(raw.batches(), kept))
         copy = store("parquet", _parquet(parts, source.size_bytes))
     if source.kind != "xlsx" and _reads_alike(source, kept, copy, read_as):
         return copy
@@ -51,6 +54,21 @@ def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store)
     if not _are_equal(table.to_batches(), (batch.cells for batch in open_rows(copy, texts=_texts(table)).batches)):
         raise TableError(f"cannot copy the other rows of {source.name} without changing some of their values")
     return copy
+
+
+def has_same_rows(first: TableSource, second: TableSource, read_as: ReadAs) -> bool:
+    """Whether two tables have the same cells, codes and labels, however they are padded. Raises `TableError`."""
+    for codes in (False, True) if open_variables(first, read_as.encoding) else (False,):
+        tables = [open_raw(source, replace(read_as, units=(), codes=codes)) for source in (first, second)]
+        cells = (
+            (batch.cells for batch in map(without_empty_rows, table.batches()))
+            if table.is_hand_editable
+            else (batch.cells for batch in table.batches())
+            for table in tables
+        )
+        if tables[0].meanings != tables[1].meanings or not _are_equal(*cells):
+            return False
+    return True
 
 
 def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> dict[str, int]:
@@ -79,11 +97,14 @@ def _selected(batches: Iterable[Batch], numbers: Numbers) -> Iterator[Any]:
         yield batch.cells.filter(pa.array(numbers[at] == batch.rows))
 
 
-def _with_variables(source: TableSource, kept: Numbers, read_as: ReadAs) -> Any:
-    is_original, encoding = source.kind in STATISTICAL_KINDS, read_as.encoding
-    file = StatisticalFile(source, encoding) if is_original else StoredVariables(source, read_parquet(source))
-    cells = pa.Table.from_batches([batch.cells for batch in open_raw(source, ReadAs(encoding=encoding)).batches()])
-    return with_stored_values(cells, file).take(kept - 1)
+def _pandas_layout(header: bytes) -> dict[str, str]:
+    """The only metadata to keep. Any other may describe the removed rows, as R's attributes do."""
+    with suppress(KeyError, TypeError, ValueError):
+        stored = json.loads(header)
+        layout = {key: stored[key] for key in ("columns", "column_indexes")}
+        indexes = [name for name in stored["index_columns"] if isinstance(name, str)]
+        return {"pandas": json.dumps({**layout, "index_columns": indexes})}
+    return {}
 
 
 def _reads_alike(source: TableSource, kept: Numbers, copy: TableSource, read_as: ReadAs) -> bool:
@@ -147,7 +168,9 @@ def _parquet(parts: Iterable[Any], size_bytes: int) -> Iterator[bytes]:
     """A Parquet file of tables or record batches, with zeros before its footer. If it must grow, its size doubles."""
     sink, writer, written = _Sink(), None, 0
     for part in parts:
-        writer = writer or parquet.ParquetWriter(sink, part.schema, compression="zstd")
+        # A dictionary within a nested column still has the values of the removed rows.
+        flat = [field.name for field in part.schema if not pa.types.is_nested(field.type)]
+        writer = writer or parquet.ParquetWriter(sink, part.schema, compression="zstd", use_dictionary=flat)
         if part.num_rows:
             writer.write(part)
         written += len(sink.pending)

@@ -255,7 +255,9 @@ async def test_the_held_out_rows_of_a_job_are_no_longer_used():
 
         await member.data.exclude("rows", column="age", ids=[file.read_text().split()[1].partition(",")[0]])
 
-        assert (await bench.ended(await bench.ask(validation_query(job))))["reason"].startswith("m2 refused")
+        refused = await bench.ended(await bench.ask(validation_query(job)))
+        assert refused["reason"].startswith("m2 refused: It no longer uses the data that it approved for job")
+        assert "cannot answer" not in str((await member.studies.get(refused["study"]))["notes"])
         with pytest.raises(ExplainedError, match="persons were excluded"):
             await member.models.evaluate(job["id"])
 
@@ -365,6 +367,8 @@ async def test_a_refresh_from_a_database_lacks_the_persons():
         await member.data.add_query("db", "SELECT * FROM rows ORDER BY id", "rows", **DESCRIPTION)
         await member.data.exclude("rows", column="id", ids=[2**53 + 1, 2**53 + 3])
         assert (await member.data.refresh("rows")).outcome is None
+        insert(*[1] * 50)
+        assert (await member.data.refresh("rows")).outcome is None
         insert(1, 3, 4)
 
         assert (await member.data.refresh("rows")).version == 3
@@ -393,6 +397,8 @@ async def test_a_running_job_loses_this_member(tmp_path):
             excluded = await member.data.exclude("rows", column="id", ids=[5])
 
         assert [id_[:8] in name for name in excluded.stopped] == [True]
+        with pytest.raises(DaemonRefused, match="only a study takes NAME@NUMBER"):
+            await member.jobs.approve(await network.propose(tree_job(held_out=False)), data_set="rows@1")
         await cluster.until(lambda: job().is_left_out("m2"), WAIT_S)
 
 

@@ -52,6 +52,8 @@ class DataChooser:
         self, data: str, basis: bytes, purpose: str, number: int | None = None
     ) -> tuple[SelectedDataSet, tuple[Used, ...]]:
         """A version of a data set in the vault, by default the latest, and what an approval with it declares."""
+        if "@" in data:
+            raise OperatorRefusal(f"cannot use {data}: only a study takes NAME@NUMBER. A job uses the latest version")
         registered = {
             entry.commitment: entry.number for entry in sharing.versions(view(self._state, sharing.NAME), data)
         }

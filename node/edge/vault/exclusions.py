@@ -29,6 +29,8 @@ class IdList:
 
     column: str
     ids: tuple[str, ...]
+    by: str = ""
+    """`codes` or `labels`, if the user has said which the ids are in a column with value labels."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,8 @@ class Exclusions:
     retired: tuple[tuple[int, Digest], ...] = ()
     """The size and SHA-256 of each table that has one of the persons."""
     filtered: tuple[Filtered, ...] = ()
+    seen: frozenset[tuple[str, str, str | None]] = frozenset()
+    """See `node.tables.ids.Matches`."""
 
     def origin_of(self, table: Digest) -> Filtered | None:
         """How the table was made; None if no rows were removed from it."""

@@ -122,6 +122,8 @@ class Records:
     def version(self, name: str, number: int | None = None) -> Version:
         """A version; by default the newest. Raises `VersionNotFound`, `VersionDamaged`."""
         numbers = self.numbers(name)
+        if not numbers and "@" in name:
+            raise VersionNotFound(f"only study approve takes a name such as {name!r}; pass the name alone")
         if not numbers:
             raise VersionNotFound(
                 f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list"

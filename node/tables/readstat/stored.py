@@ -8,10 +8,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pydantic import TypeAdapter, ValidationError
 
+from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.errors import TableError
-from node.tables.raw import RawTable
+from node.tables.parquet import read_parquet
+from node.tables.raw import Numbers, RawTable
 from node.tables.readstat.dates import date_format
 from node.tables.readstat.parser import StatisticalFile, Variable
 from node.tables.sources import TableSource
@@ -62,15 +65,25 @@ class StoredVariables:
                 raise self._error from error
 
 
-def with_stored_values(cells: Any, file: StatisticalFile | StoredVariables) -> Any:
-    """Add what `StoredVariables` needs to a `pyarrow.Table` that has all rows of the file, as they are read."""
-    entries, chunks = [], list(file.chunks())
+def open_variables(source: TableSource, encoding: str | None) -> StatisticalFile | StoredVariables | None:
+    """The variables of an SPSS, Stata or SAS file, or of its Parquet copy; None for other tables."""
+    if source.kind in STATISTICAL_KINDS:
+        return StatisticalFile(source, encoding)
+    table = read_parquet(source) if source.kind == "parquet" else None
+    return StoredVariables(source, table) if table is not None and METADATA_KEY in table.metadata else None
+
+
+def with_stored_values(cells: Any, file: StatisticalFile | StoredVariables, kept: Numbers) -> Any:
+    """Some rows of a `pyarrow.Table` that has all rows of the file, with what `StoredVariables` needs for those."""
+    entries, chunks, cells = [], list(file.chunks()), cells.take(kept - 1)
     for index, variable in enumerate(file.variables):
-        column = variable.name
+        column, labels = variable.name, []
         if variable.value_labels or date_format(file.kind, variable.format) is not None:
             column = _unused(f"{column} (stored)", cells.column_names)
-            cells = cells.append_column(column, pa.chunked_array([chunk[index] for chunk in chunks]))
-        entries.append(_Entry(replace(variable, value_labels={}), list(variable.value_labels.items()), column))
+            cells = cells.append_column(column, pa.chunked_array([chunk[index] for chunk in chunks]).take(kept - 1))
+            used = set(pc.unique(cells[column]).to_pylist())
+            labels = [(code, label) for code, label in variable.value_labels.items() if code in used]
+        entries.append(_Entry(replace(variable, value_labels={}), labels, column))
     return cells.replace_schema_metadata(
         {METADATA_KEY: _HEADER.dump_json(_HEADER.validate_python((file.kind, entries)))}
     )

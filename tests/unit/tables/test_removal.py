@@ -11,9 +11,9 @@ import pytest
 from pyarrow import parquet
 
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as
-from node.tables.ids import find_persons, read_ids
+from node.tables.ids import columns_with, find_persons, read_ids
 from node.tables.readstat.stored import METADATA_KEY
-from node.tables.removal import copy_rows, vanishing_values
+from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
 BIG = 2**53
 
@@ -211,3 +211,97 @@ def test_a_workbook_becomes_parquet(tmp_path):
         {"id": "01", "dose": 1.234},
         {"id": "03", "dose": None},
     ]
+
+
+def labelled(tmp_path, labels, kind="dta"):
+    """One row for each label, with the codes 1, 2, ... The column `friend` shares the labels."""
+    codes = dict(enumerate(labels, 1))
+    frame, path = pl.DataFrame({"id": list(codes), "friend": 1}), tmp_path / f"{len(list(tmp_path.iterdir()))}.{kind}"
+    getattr(pyreadstat, f"write_{kind}")(frame, path, variable_value_labels={"id": codes, "friend": codes})
+    return file_source(path)
+
+
+@pytest.mark.parametrize("kind", ["sav", "dta"])
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_ids_are_labels_unless_codes_would_name_other_rows(tmp_path, kind, is_copied):
+    source = labelled(tmp_path, ["1", "10", "2", "3", "99"], kind)
+    source = without(source, ["99"]) if is_copied else source
+
+    def rows(ids, by=""):
+        matches = find_persons(source, "ID", ids, by=by)
+        return matches.numbers[matches.is_listed].tolist()
+
+    assert (rows(["1", "10"]), rows(["2"], "labels"), rows(["2"], "codes")) == ([1, 2], [3], [2])
+    for id_ in ("2", "4"):
+        with pytest.raises(TableError, match="--read-as labels or --read-as codes"):
+            rows([id_])
+
+
+def test_a_later_file_must_keep_the_excluded_codes(tmp_path):
+    seen = find_persons(labelled(tmp_path, ["Ann", "Bo", "Cy"]), "id", ["2"], by="codes").seen
+
+    assert find_persons(labelled(tmp_path, ["Al", "Bo"]), "id", ["2"], by="codes", seen=seen).found == {"2"}
+    assert find_persons(text("id,x\n1,5\n2,5\n"), "id", ["2"], by="codes", seen=seen).found == {"2"}
+    for later in (labelled(tmp_path, ["Ann", "Cy"]), labelled(tmp_path, ["Bo"]), text("id,x\nBo,1\n")):
+        with pytest.raises(TableError, match="differently"):
+            find_persons(later, "id", ["2"], by="codes", seen=seen)
+
+
+def test_a_copy_lacks_the_labels_of_removed_rows(tmp_path):
+    copy = without(labelled(tmp_path, ["Ann Roe", "Jane Doe", "Cy Poe"]), ["Jane Doe"])
+
+    assert [row["id"] for row in read(copy)] == ["Ann Roe", "Cy Poe"]
+    assert b"Jane Doe" not in copy.open().read()
+
+
+def test_a_copy_lacks_the_metadata_and_dictionaries_of_removed_rows(tmp_path):
+    names = pa.array(["Ann Roe", "Zoe Doe"]).dictionary_encode()
+    pandas = '{"columns": [], "column_indexes": [], "index_columns": ["id"], "attributes": {"a": "Zoe Doe"}}'
+    columns = {"id": [1, 2], "name": names, "aliases": pa.ListArray.from_arrays([0, 1, 2], names)}
+    parquet.write_table(pa.table(columns, metadata={"r": "Zoe Doe", "pandas": pandas}), tmp_path / "rows.parquet")
+
+    copy = without(file_source(tmp_path / "rows.parquet"), ["2"])
+
+    stored = parquet.read_table(copy.open())
+    assert stored["aliases"].combine_chunks().values.dictionary.to_pylist() == ["Ann Roe"]
+    assert stored.schema.pandas_metadata["index_columns"] == ["id"]
+    assert b"Zoe Doe" not in copy.open().read()
+
+
+def test_a_similar_id_stays_in_a_table_without_the_excluded_one():
+    seen = find_persons(text("id,x\n7,1\n007,2\n"), "id", ["007"]).seen
+    later = text("id,x\n7.0,1\n8,2\n")
+
+    matches = find_persons(later, "id", ["007"], seen=seen)
+
+    assert (matches.found, "'7.0'" in matches.notes[0]) == (set(), True)
+    assert find_persons(later, "id", ["007", "7"], seen=seen).found == {"7"}
+
+
+def test_ids_that_a_spreadsheet_has_escaped_are_reported():
+    (note,) = find_persons(text("id,x\n'7,1\n=\"007\",2\n'8,3\n"), "id", ["7"]).notes
+
+    assert note.endswith("""too: '7, ="007\"""")
+
+
+@pytest.mark.parametrize("title", ["Opt-outs", "Opt-outs, March 2026", "# March; by phone"])
+def test_a_title_in_the_list_counts_as_an_id(tmp_path, title):
+    (tmp_path / "ids.txt").write_text(f"{title}\nid\n7\n# late, by post\n8\n")
+
+    assert read_ids(tmp_path / "ids.txt", "id") == [title, "7", "# late, by post", "8"]
+
+
+def test_the_column_with_the_most_ids_is_found():
+    source = text("visit,id,sex\n7,007,F\n1,012,M\n")
+
+    assert [columns_with(source, ids, parse_read_as([])) for ids in (["7", "12"], ["99"])] == [["id"], []]
+
+
+def test_tables_have_the_same_rows_despite_padding(tmp_path):
+    hints, copy = parse_read_as([]), without(text("id,x\n1,a\n2,b\n"), ["2"])
+    named = without(labelled(tmp_path, ["Ann", "Bo", "Cy"]), ["Bo"])
+
+    assert has_same_rows(text("id,x\n1,a\n"), copy, hints)
+    assert not any(has_same_rows(text(f"id,x\n{rows}"), copy, hints) for rows in ("01,a\n", "1,a\n3,c\n"))
+    assert has_same_rows(without(labelled(tmp_path, ["Ann", "Bob", "Cy"]), ["Bob"]), named, hints)
+    assert not has_same_rows(labelled(tmp_path, ["Ann", "Cy"]), named, hints)

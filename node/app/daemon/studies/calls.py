@@ -13,7 +13,7 @@ from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
 from node.app.daemon.studies.amendments import baseline, study_changes
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
-from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.data import UNSCORED, StudyData
 from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
@@ -149,7 +149,8 @@ class StudyCalls:
             return []
         why = self.data.why_not(study) or self.data.errors.get(study.id)
         is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
-        notes = [f"this member cannot answer queries: {why}"] if why and is_open else []
+        subject = "this member" if why and why.startswith(UNSCORED) else "this member cannot answer queries:"
+        notes = [f"{subject} {why}"] if why and is_open else []
         if self.data.is_paused(study):
             return [f"paused, because persons were excluded; to resume: lepton study approve {study.id.hex()[:8]}"]
         if study.approval_of(self.org) is None:

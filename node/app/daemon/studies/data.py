@@ -36,6 +36,8 @@ from node.ml.ports import LearnerError
 IDLE_MS: Final = 900_000
 """A worker is stopped after this long without a request."""
 IDLE_WORKERS_MAX: Final = 4
+UNSCORED: Final = "cannot score the held-out rows of job"
+"""How the errors begin that don't affect other queries."""
 PAUSED: Final = "It has paused the study to review a change of its data. Ask again once it has resumed the study."
 """What the other members are told."""
 
@@ -103,8 +105,11 @@ class StudyData:
     def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
         """Like `why_not`, for one query. Raises `AnalyticsError` if the query is invalid."""
         computation, recipe = computation_of(study, query), query.terms.recipe
+        asked = decode_recipe(recipe)
+        if isinstance(asked, Validate) and self._rows.retired_by(Digest(bytes.fromhex(asked.job))):
+            return f"It no longer uses the data that it approved for job {asked.job[:16]}. Train a new model."
         is_uncounted = computation.has_groups and recipe_version(recipe) == 1
-        violation = self._egress.query_violation(decode_recipe(recipe), has_uncounted_groups=is_uncounted)
+        violation = self._egress.query_violation(asked, has_uncounted_groups=is_uncounted)
         return self.why_not(study, computation.length) or violation
 
     @property
@@ -214,7 +219,7 @@ class StudyData:
         try:
             yield
         except (LearnerError, OSError) as error:
-            self.errors[study.id] = f"cannot score the held-out rows of job {query.job[:16]}: {error}"
+            self.errors[study.id] = f"{UNSCORED} {query.job[:16]}: {error}"
             raise AnalyticsError(self.errors[study.id]) from error
         self.errors.pop(study.id, None)
 
