@@ -63,6 +63,7 @@ class Approvals:
         """
         first = await self._find(approval)
         notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
+        notes += await self._warnings(first.decision)
         self._session.confirm(Question(words=f"Give the second approval to {first.decision.title}?", notes=notes))
         with commenting(comment, confirms=first.decision.id):
             return accepted(await self._repeat(first.decision))
@@ -84,6 +85,22 @@ class Approvals:
             problem = f"{len(matches)} first approvals match" if matches else "no first approval matches"
             raise InvalidArgument(f"{problem} {text!r}; to list them: lepton approval list")
         return matches[0]
+
+    async def _warnings(self, decision: Decision) -> tuple[str, ...]:
+        """What the first approver's confirmation said besides the notes on the data."""
+        from node.api.stats import Stats
+        from node.api.studies import Studies
+        from node.api.study_text import disclosures, query_text
+
+        if decision.kind == "query":
+            query = await Stats(self._session).get(decision.subject)
+            return f"{query['analyst']} asks: {query_text(query['query'])}", *filter(None, [query["decision"]])
+        if decision.kind not in ("study", "allow-without"):
+            return ()
+        study = await Studies(self._session).get(decision.subject)
+        kinds = [one.decision.kind for one in await self._waiting() if one.decision.subject == decision.subject]
+        allows = "allow-without" in kinds or self._session.settings.org in study["allow_without"]
+        return tuple(disclosures(study, allows_without=allows))
 
     def _repeat(self, decision: Decision) -> Awaitable[Outcome]:
         client, arguments = self._session.client, dict(decision.arguments)

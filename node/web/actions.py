@@ -42,6 +42,8 @@ ACTIONS = frozenset(
         ),
     )
 )
+TWO_PERSON_ACTIONS = ("studies.approve", "requests.grant", "sharing.authorize", "agreements.draft", "agreements.sign")
+"""With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
 ) | {"org", "card", "motion", "study", "query", "approval"}
@@ -86,7 +88,9 @@ class Actions:
             # Keep the uploads for the confirmed submission.
             finished_uploads.clear()
             resubmitted = [field for field in fields if field[0] != SEEN]
+            needs_two = action in TWO_PERSON_ACTIONS and (await request.app.state.member.status()).get("approvers") == 2
             facts = {
+                "needs_two": needs_two and bool(unconfirmed.question.rows),
                 "question": unconfirmed.question,
                 "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
                 "back": back,

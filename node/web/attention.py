@@ -13,6 +13,8 @@ from node.app.folder.settings import Folder
 from node.engine.tasks import TaskStore
 from node.web.members import applicants
 
+SECOND_APPROVAL = "Waiting for a second approver: {what}"
+
 
 @dataclass(frozen=True, slots=True)
 class Need:
@@ -56,7 +58,7 @@ async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
     undecided = needs(org, jobs, network, requests, agreements, joining, studies, queries)
     return [
         *(need for need in undecided if need.link.rpartition("/")[2] not in half_done),
-        *(Need("Waiting for a second approver: {what}", {"what": first["what"]}, _page_of(first)) for first in firsts),
+        *(Need(SECOND_APPROVAL, {"what": first["what"]}, _page_of(first)) for first in firsts),
         *(
             Need("Results of task {task} wait for your review", {"task": id_[:8]}, "/resources#held")
             for id_ in sorted(held - half_done)

@@ -15,7 +15,7 @@ from node.web.sessions import may
 
 async def second_approvals(member: Member, request: Request) -> PageData:
     """The page `/approvals`."""
-    return PageData("approvals.html", "Waiting for a second approver", {"waiting": await member.approvals.list()})
+    return PageData("approvals.html", "Waiting for a second approver", {"waiting": await _waiting(member, request)})
 
 
 async def people(member: Member, request: Request, subject: str, proposer: str) -> dict[str, Any]:
@@ -23,17 +23,33 @@ async def people(member: Member, request: Request, subject: str, proposer: str) 
     status, network = await member.status(), await member.network.members()
     count = status.get("approvers", 1)
     has_first = any(first["subject"] == subject for first in status.get("first_approvals", ()))
-    waiting = await member.approvals.list() if has_first and may(request, "approvals.list") else []
-    try:
-        await asyncio.to_thread(SignOff(Folder(request.app.state.folder), count).require_not_proposer, subject)
-    except OperatorRefusal:
-        is_own = True
-    else:
-        is_own = False
+    waiting = await _waiting(member, request) if has_first and may(request, "approvals.list") else []
     return {
         "needs_two": count > 1,
         "has_first": has_first,
         "waiting": [first for first in waiting if first["subject"] == subject],
-        "is_own": is_own,
+        **await asyncio.to_thread(_proposal, request, count, subject),
         "contact": next((entry["contact"] for entry in network["members"] if entry["org"] == proposer), ""),
     }
+
+
+async def _waiting(member: Member, request: Request) -> list[dict[str, Any]]:
+    approvals = await member.approvals.list()
+
+    def read() -> list[dict[str, Any]]:
+        sign_off = SignOff(Folder(request.app.state.folder), 2)
+        own = {first.decision.id for first in sign_off.first_approvals.all() if sign_off.is_caller(first.person)}
+        return [{**one, **_proposal(request, 2, one["subject"]), "is_first": one["id"] in own} for one in approvals]
+
+    return await asyncio.to_thread(read)
+
+
+def _proposal(request: Request, count: int, subject: str) -> dict[str, Any]:
+    """Whether the user may not approve it as its proposer, and for approvers, which colleague proposed it."""
+    sign_off = SignOff(Folder(request.app.state.folder), count)
+    colleague = sign_off.proposers.get(subject) if may(request, "approvals.list") else None
+    try:
+        sign_off.require_not_proposer(subject)
+    except OperatorRefusal:
+        return {"is_own": True, "colleague": colleague}
+    return {"is_own": False, "colleague": colleague}

@@ -27,7 +27,7 @@ from node.operator.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
 from node.web.permissions import PUBLIC, Forbidden, require_role
 from node.web.sessions import RIGHTS_CHANGED, Sessions, User, actor_of, is_api, keeps_rights
-from node.web.sign_in import cookie_name, enter, retry_signed_in
+from node.web.sign_in import NOT_SIGNED_IN, cookie_name, enter, retry_signed_in, wanted_page
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -169,7 +169,7 @@ class Guard:
 
     async def _ask_to_sign_in(self, request: Request) -> Response:
         if not is_api(request):
-            refusal = self._notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
+            refusal = self._notice(request, 401, NOT_SIGNED_IN)
             return retry_signed_in(request, refusal)
         if not (token := _bearer_token(request)):
             return self._notice(request, 401, "Send an API token in the header Authorization: Bearer TOKEN.")
@@ -189,10 +189,10 @@ class Guard:
         cookie = self._sessions.open(token := request.query_params.get("token", ""))
         user = None if cookie is None else self._sessions.user(cookie)
         if cookie is None or user is None:
-            text = "This login link is invalid or has expired. Run lepton web to get a new one."
+            text = "This link is invalid or expired. Open your newest personal sign-in link, or ask your administrator."
             return await self._fail(request, "link", token, text)
         await self._access_log.signed_in(request, user, "link")
-        return enter(self._login, cookie)
+        return enter(self._login, cookie, wanted_page(request, self._login))
 
 
 def _bearer_token(request: Request) -> str:

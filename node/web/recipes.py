@@ -30,6 +30,8 @@ class Summary:
     rows: list[Row]
     columns: list[tuple[str, str, str]]
     """The name, type and expected values of each feature."""
+    other_columns: list[Row]
+    """The columns that the job reads for other purposes."""
 
 
 def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
@@ -56,7 +58,7 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
     if "seed" not in spec.placeholders:
         rows.append((translate("Seed"), str(recipe.seed)))
     columns = [(column.name, *_column(column, translate)) for column in recipe.columns]
-    return Summary(_model(recipe, translate), rows, columns)
+    return Summary(_model(recipe, translate), rows, columns, _other_columns(spec, translate) if columns else [])
 
 
 def without_source(spec: JobSpec) -> Any:
@@ -80,6 +82,18 @@ def _model(recipe: Recipe, translate: Translations) -> str:
                 return translate("Flower app")
             return translate("Training script") if recipe.family.is_resident else translate("Custom program")
     return {"trees": translate("Gradient-boosted trees")}.get(model.kind, model.kind)
+
+
+def _other_columns(spec: JobSpec, translate: Translations) -> list[Row]:
+    label, privacy = spec.recipe.label, spec.recipe.privacy
+    names = (
+        (translate("Outcome"), label if label is None or isinstance(label, str) else label.name),
+        (translate("Outcome event"), label.event if isinstance(label, Survival) else None),
+        (translate("Sample weights"), spec.weight_column),
+        (translate("Groups or orders the rows for validation"), spec.split_column),
+        (translate("Identifies a person (privacy unit)"), None if privacy is None else privacy.unit),
+    )
+    return [(topic, name) for topic, name in names if name]
 
 
 def _program_rows(program: Program, translate: Translations) -> Iterator[Row]:

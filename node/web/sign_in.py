@@ -8,7 +8,7 @@ import html
 import re
 import secrets
 from collections import deque
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
@@ -25,6 +25,7 @@ from node.web.sessions import Sessions, user_of
 START, CALLBACK, SIGNED_OUT = "/sign-in", "/sign-in/callback", "/signed-out"
 ATTEMPT_S = 900
 """How long a person may take at the provider."""
+NOT_SIGNED_IN = "You are not signed in. Open your personal sign-in link, or ask your administrator for one."
 USED_STATES_MAX = 10_000
 _PAGE = re.compile(r"/(?![/\\])[!-~]{0,1000}")
 
@@ -59,7 +60,9 @@ class SignIn:
         if user_of(request) is not None:
             return RedirectResponse(page, 303)
         if self._provider is None:
-            return self._pages.notice(request, 401, "You are not signed in. Run lepton web to get a login link.")
+            refusal = self._pages.notice(request, 401, NOT_SIGNED_IN)
+            refusal.set_cookie(_wanted_cookie(self._login), quote(page, safe=""), max_age=ATTEMPT_S, httponly=True)
+            return refusal
         state, nonce, verifier = (secrets.token_urlsafe(32) for _ in range(3))
         prompt = "login" if "again" in request.query_params else None
         try:
@@ -161,7 +164,15 @@ def enter(login: Login, cookie: str, page: str = "/") -> Response:
     """Set the session cookie, and go on to a page."""
     response, is_https = _landing(page), (login.url or "").startswith("https:")
     response.set_cookie(cookie_name(login), cookie, max_age=VISIT_S, httponly=True, samesite="strict", secure=is_https)
+    if page != "/":
+        response.delete_cookie(_wanted_cookie(login))
     return response
+
+
+def wanted_page(request: Request, login: Login) -> str:
+    """The page that this browser last asked for without a session."""
+    page = unquote(request.cookies.get(_wanted_cookie(login), ""))
+    return page if _PAGE.fullmatch(page) else "/"
 
 
 def retry_signed_in(request: Request, refusal: Response) -> Response:
@@ -170,6 +181,10 @@ def retry_signed_in(request: Request, refusal: Response) -> Response:
         query = urlencode(request.query_params.multi_items())
         refusal.headers["Refresh"] = f"0;url={_start_url(quote(request.scope['path']) + (query and f'?{query}'))}"
     return refusal
+
+
+def _wanted_cookie(login: Login) -> str:
+    return f"{cookie_name(login)}-next"
 
 
 def _start_url(page: str) -> str:

@@ -13,6 +13,12 @@ from tests.tools.study_cluster import study_cluster
 
 ABOUT = {"investigator": "Cardiology group", "ethics_reference": "EC-2026-114", "description": "Weight and illness."}
 STUDY = 'name = "Weight"\npurpose = "research"\nexpires = 2099-01-01\n[columns.weight]\n[columns.age]\n'
+NAME_LINES = """row => {
+    const name = document.createRange();
+    row.lastChild.textContent = "many values ".repeat(200);
+    name.selectNodeContents(row.firstChild);
+    return name.getClientRects().length;
+}"""
 
 
 @pytest.mark.timeout(900)
@@ -34,6 +40,7 @@ async def test_two_people_approve_after_resolving_a_missing_code(open_link, tmp_
         for kind, path in (("study", f"/studies/{study}"), ("job", f"/jobs/{job}")):
             await ana.page.goto(ana.address + path)
             if kind == "study":
+                assert await ana.page.locator(".features tr", has_text="weight").first.evaluate(NAME_LINES) == 1
                 await ana.page.get_by_text("Leave out columns", exact=True).click()
                 await ana.page.get_by_role("checkbox", name="age").check()
             await ana.page.get_by_label("Comment").fill("The ethics vote covers this.")
@@ -43,7 +50,7 @@ async def test_two_people_approve_after_resolving_a_missing_code(open_link, tmp_
             await ana.look(f"{kind}-remedies")
             await ana.page.get_by_role("button", name="Try again").click()
             if kind == "study":
-                await ana.page.get_by_role("button", name="Publish").click()
+                await ana.page.get_by_role("button", name="Approve").click()
             await ana.page.get_by_role("heading", name="Waiting for a second approver").wait_for()
 
             await ben.page.goto(ben.address)

@@ -1,6 +1,7 @@
 """`[approvals] people = 2`, and the rule that nobody but an admin approves their own proposal."""
 
 import json
+import re
 import shutil
 from contextlib import asynccontextmanager
 from unittest.mock import patch
@@ -8,7 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from node.analytics.spec.descriptive import Histogram
-from node.api import DaemonRefused, InvalidArgument
+from node.api import DaemonRefused, InvalidArgument, Member
+from node.api.study_text import RISKS
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.users import Users
@@ -24,7 +26,11 @@ from node.ledger.contracts.tasks import RangeId
 from node.ml.ports import LearnerError
 from node.operator import AWAITS_SECOND
 from node.operator.actor import Actor, acting_as
+from node.web.notifications.events import current_events
+from tests.members.test_web import dashboard
+from tests.members.test_web_access import signed_in
 from tests.members.test_web_jobs import proposed
+from tests.members.test_web_studies import confirmed
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.sharing import add_rows, client, say
 from tests.tools.study_cluster import DAY_MS, rows_of, study_cluster, write_rows
@@ -59,7 +65,10 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
         study, member = (await net.propose()).hex(), net.cluster["m1"]
         async with client(member) as m1:
             first = await by(ANA, m1.studies.approve(study, "rows.csv", omit=["score"], comment="Ethics checked"))
-            again = await by(Actor("ana", "api"), m1.approvals.confirm(study[:8]))
+            stored = FirstApprovals(member.folder).all()
+            with pytest.raises(DaemonRefused, match="you gave the first approval"):
+                await by(Actor("ana", "api"), m1.approvals.confirm(study[:8], comment="me again"))
+            again = await by(ANA, m1.studies.approve(study, "rows.csv", omit=["score"], comment="me again"))
 
             assert (first.code, first.accepted, first.transaction, again.code) == (
                 AWAITS_SECOND,
@@ -67,6 +76,7 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
                 b"",
                 first.code,
             )
+            assert (FirstApprovals(member.folder).all(), len(events(member, "approved-first"))) == (stored, 1)
             assert (await m1.studies.get(study))["awaited"] == ["m1"]
             assert not list(member.folder.approvals.glob(f"**/{study}*"))
         await net.cluster.kill("m1")
@@ -86,6 +96,29 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
         assert [(e["person"], e["fields"]["first"]) for e in events(member, "approved-second")] == [("ben", "ana")]
         assert [entry["fields"]["comment"] for entry in events(member, "commented")] == ["Ethics checked", "同意" * 500]
         assert not any(b"Ethics checked" in path.read_bytes() for path in member.folder.root.glob("ledger.sqlite*"))
+
+
+async def test_the_dashboard_guides_the_proposer_and_both_approvers(tmp_path):
+    async with study_cluster(2, analyst=False, settings=TWO) as net, dashboard(net.cluster) as (m1, login, _):
+        await add_rows(net.cluster, "m1/rows", (m1.folder.root / "rows.csv").read_text(), tmp_path)
+        study = (await by(Actor("evelyn", "api"), net.propose())).hex()
+        roles = {"ana": "approver", "ben": "approver", "evelyn": "approver", "al": "analyst", "vi": "viewer"}
+        people = {name: await signed_in(m1, login, name, roles=[role]) for name, role in roles.items()}
+
+        first = await confirmed(people["ana"], "studies.approve", {"study": study, "data_set": "m1/rows"})
+        for name, browser in people.items():
+            for path in (f"/studies/{study}", "/approvals"):
+                page = (await browser.open(path))[2]
+                assert ("Approve as the second person" in page) == (name == "ben"), (name, path)
+                assert ("evelyn" in page) == (roles[name] == "approver"), (name, path)
+        async with Member(m1.folder.root) as member:
+            (event,) = await current_events(member, m1.folder.root, "m1")
+        second = await confirmed(people["ben"], "approvals.confirm", {"approval": study})
+
+        warnings = set(re.findall("<li>(.*?)</li>", first))
+        assert set(RISKS) < warnings <= set(re.findall("<li>(.*?)</li>", second))
+        assert (">Approve</button>" in first, ">Publish<" in first) == (True, False)
+        assert event.title == "A decision waits for a second approver"
 
 
 async def test_other_data_or_options_are_not_a_second_approval():
@@ -198,7 +231,9 @@ async def test_a_query_and_the_consent_to_be_left_out_need_two_people():
         query = await net.ask(Histogram(column="age"))
         assert (await by(ANA, m1.stats.approve(query.hex()))).code == AWAITS_SECOND
         assert (await m1.stats.get(query.hex()))["awaited"] == ["m1"]
+        m1._session.__dict__["confirm"] = (questions := []).append
         await by(BEN, m1.approvals.confirm(query.hex()))
+        assert "analyst asks: histogram age" in questions[0].notes
         assert (await net.result(query))["result"] is not None
 
 

@@ -106,6 +106,19 @@ async def test_only_links_that_lepton_web_prints_open_the_dashboard():
         assert (await browser.open("/"))[0] == 200
 
 
+async def test_a_visitor_is_sent_to_their_personal_link_which_leads_back_to_the_page():
+    async with served() as (_, login, _):
+        visitor, link = Browser(login), login.link().removeprefix(login.address)
+        for path in ("/jobs", "/sign-in?next=/jobs", "/enter?token=expired"):
+            page = (await visitor.open(path))[2]
+            assert re.search("<h1>.*personal sign-in link, or ask your administrator.*</h1>.*lepton web", page, re.S)
+
+        assert 'url=/jobs"' in (await visitor.open(link))[2]
+        assert 'url=/"' in (await visitor.open(link))[2]
+        visitor.cookies = dict.fromkeys(visitor.cookies, "%2F%2Fother.example")
+        assert 'url=/"' in (await visitor.open(link))[2]
+
+
 async def test_requests_of_foreign_pages_are_refused():
     async with served() as (_, _, browser):
         rebound, _, _ = await browser.open("/", Host="attacker.example")
@@ -237,7 +250,11 @@ async def test_a_task_is_stopped_and_a_program_allowed_by_their_buttons():
     async with served() as (member, _, browser):
         task_id = (await member.submit("tasks", "propose", encode(waits))).receipt.transaction.hex()
         job_id = (await member.submit("training", *encoded_proposal(job))).receipt.transaction.hex()
-        assert f"# {html.escape(EVIL)}</pre>" in (await browser.open(f"/jobs/{job_id}"))[2]
+        text = (await browser.open(f"/jobs/{job_id}"))[2]
+        assert f"# {html.escape(EVIL)}</pre>" in text
+        assert "in its updates. What it sends" in text
+        assert f"Outcome:</span> {recipe['label']}</p>" in text
+        assert re.search(r"Allow for all jobs</summary>\s*<p>This program may then run", text)
         unreviewable = JobTerms("Hidden", "tests", (), 1, 2, json.dumps(hidden).encode())
         other_id = (await member.submit("training", *encoded_proposal(unreviewable))).receipt.transaction.hex()
         assert "/do/programs.allow" not in (await browser.open(f"/jobs/{other_id}"))[2]

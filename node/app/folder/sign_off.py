@@ -18,6 +18,7 @@ from node.operator.remarks import REMARKS
 
 WAITING: Final = "Waiting for a second approver"
 WAITING_MAX: Final = 1_000
+_REPEATED: Final = "You have already approved this, so nothing was changed. The second approver must be another person."
 
 
 class AwaitsSecond(Exception):
@@ -49,7 +50,7 @@ class SignOff:
         actor = caller()
         if not self.needs_two and (actor.is_admin or person_of(actor) == SERVER):
             return
-        if self._is_caller(self.proposers.get(subject)):
+        if self.is_caller(self.proposers.get(subject)):
             others = "two other approvers" if self.needs_two else "another approver"
             shared = "" if person_of(actor) != SERVER else " (all commands and links without a name are one person)"
             raise OperatorRefusal(f"you proposed this{shared}, so you cannot approve it; ask {others}")
@@ -68,17 +69,21 @@ class SignOff:
                     "nothing was approved: the first approval has ended, or its data has changed since; approve "
                     f"{decision.title} anew"
                 )
+            if self.needs_two and first is not None and is_same and self.is_caller(first.person):
+                if REMARKS.get().confirms:
+                    raise OperatorRefusal("you gave the first approval, so another approver must give the second")
+                raise AwaitsSecond(decision, (*notes, _REPEATED))
             if comment := REMARKS.get().comment:
                 self._trail.require("commented", actor=caller(), **decision.trail_fields, comment=comment)
             if not self.needs_two:
                 return
-            if first is None or not is_same or self._is_caller(first.person):
+            if first is None or not is_same:
                 raise self._store(decision, first, notes)
             self._trail.require("approved-second", actor=caller(), **decision.trail_fields, first=first.name)
         except (OSError, TrailUnwritable) as error:
             raise OperatorRefusal(f"cannot record the approval: {error}") from error
 
-    def _is_caller(self, person: str | None) -> bool:
+    def is_caller(self, person: str | None) -> bool:
         """A name of single sign-on may have become an alias since it was stored."""
         return person is not None and person_of(caller()) in (person, self._users.resolve(person))
 
@@ -86,10 +91,7 @@ class SignOff:
         actor, comment, remarks = caller(), REMARKS.get().comment, []
         if earlier is None and len(self.first_approvals.all()) >= WAITING_MAX:
             raise OperatorRefusal(f"{WAITING_MAX:,} approvals wait for a second person; confirm or discard some first")
-        if earlier is not None and earlier.decision.id == decision.id:
-            comment = comment or earlier.comment
-            remarks = ["You have already approved this. The second approver must be another person."]
-        elif earlier is not None:
+        if earlier is not None:
             terms = "; ".join(f"{label}: {text}" for label, text in earlier.decision.terms)
             remarks = [f"This replaces the approval by {earlier.name}, whose data or options differ ({terms})."]
         self._trail.require("approved-first", actor=actor, **decision.trail_fields)

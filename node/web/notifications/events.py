@@ -8,7 +8,7 @@ from typing import Literal
 from node.api import Member
 from node.api.jobs import ACTIVE
 from node.api.shapes import Status
-from node.web.attention import Need, decisions
+from node.web.attention import SECOND_APPROVAL, Need, decisions
 
 _SUBJECTS = {
     "jobs": "A training job",
@@ -51,7 +51,9 @@ def _ended(job: str, state: str) -> Event:
 def _decision(need: Need) -> Event:
     subject = _SUBJECTS.get(need.link.split("/")[1].partition("#")[0], "Something")
     key = hashlib.sha256(repr(need).encode()).hexdigest()[:32]
-    return Event("decision", f"decision/{key}", f"{subject} waits for your decision", need.link)
+    is_second = need.text == SECOND_APPROVAL
+    title = "A decision waits for a second approver" if is_second else f"{subject} waits for your decision"
+    return Event("decision", f"decision/{key}", title, need.link)
 
 
 class StallWatch:

@@ -72,3 +72,19 @@ def test_a_recipe_that_cannot_be_summarized_is_shown_in_full(recipe):
 
     assert summarize(spec, Translations("en")) is None
     assert without_source(spec) == recipe
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"label": "ill", "held_out": False}, ["ill"]),
+        ({"weight": "w", "held_out": {"latest": "day"}}, ["grade", "w", "day"]),
+        ({"label": {"kind": "survival", "name": "time", "event": "died"}}, ["time", "died", "patient"]),
+        ({"held_out": False, "privacy": {"epsilon": 1, "rounds": 2, "unit": "person"}}, ["grade", "person"]),
+    ],
+)
+def test_the_columns_besides_the_features_are_named(changes, expected):
+    training = TRAINING | {"batch_rows": 32}
+    spec = JobSpec.from_json(TABLE | {"columns": TABLE["columns"][:1], "training": training} | changes)
+
+    assert [name for _, name in summarize(spec, Translations("en")).other_columns] == expected
