@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from node.tables.diagnostics import cause_of
 from node.tables.layout import NA_VALUES
-from node.tables.normalization import needs_normalizing, normalize_text
+from node.tables.normalization import has_only, needs_normalizing, normalize_text
 from node.tables.raw import Batch
 from node.tables.read_as import ReadAs
 
@@ -118,6 +118,8 @@ class Notation:
     """For an ambiguous column, the ambiguity and how to resolve it."""
     text_reason: str | None = None
     """For a text column that looks like numbers or dates, why it was not parsed."""
+    zeros_matter: bool = False
+    """Whether some integers differ only in leading zeros."""
 
 
 class FormatDetector:
@@ -183,7 +185,7 @@ class _Column:
         self.is_text = False
         self.has_floats = False
         """Whether the file stores some cells as numbers, whose points are decimal points."""
-        self._has_lists = False
+        self._has_lists = self._zeros_matter = False
         self._arrow_type: str | None = None
         """Set if the file itself gives the column a type other than text."""
         self._needs_normalizing = False
@@ -237,6 +239,7 @@ class _Column:
         gaps = pc.is_in(cells, value_set=_MISSING_ARRAY)
         self._record_missing(cells, gaps, rows)
         remaining, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
+        self._zeros_matter = self._zeros_matter or _differ_in_zeros(remaining)
         # Try the most frequent shapes first, since most cells of a column are alike.
         for shape in sorted(_SHAPES, key=lambda shape: -self.shapes[shape]):
             if not len(remaining):
@@ -318,7 +321,7 @@ class _Column:
         standard = {"whole", "digits", "point"} | ({"point or thousands"} if decimal == "." else set())
         thousands = {"point or thousands" if decimal == "," else "comma or thousands"}
         if "digits" in shapes and shapes <= {"whole", "digits"}:
-            return replace(notation, type="string")
+            return replace(notation, type="string", zeros_matter=self._zeros_matter)
         return replace(
             notation,
             type="int64" if shapes <= {"whole", "digits"} | thousands else "double",
@@ -343,6 +346,13 @@ class _Column:
         if shapes == {"day"}:
             order = "ymd" if self._has_nonstandard_times else None
         return replace(notation, type="timestamp[s]" if self._has_times else "date32[day]", day_order=order)
+
+
+def _differ_in_zeros(cells: Any) -> bool:
+    if not has_only(cells, "0", "9") or not pc.any(pc.starts_with(cells, "0")).as_py():
+        return False
+    distinct = pc.unique(cells)
+    return len(pc.unique(pc.utf8_ltrim(distinct, "0"))) < len(distinct)
 
 
 def without_units(batch: Batch, units: Sequence[str]) -> Batch:

@@ -229,6 +229,11 @@ def _notes(notations: Mapping[str, Notation], columns: Sequence[str], read_as: R
     for order, style in (("dmy", "day first"), ("mdy", "month first")):
         if affected := [name for name in columns if notations[name].day_order == order]:
             notes.append(f"dates are read with the {style} in {listed(affected)}")
+    if affected := [name for name in columns if notations[name].zeros_matter]:
+        notes.append(
+            f"values in {listed(affected)} differ only in leading zeros, such as 010 and 10: they are equal as "
+            "numbers, and differ as categories"
+        )
     for name in columns:
         if gaps := notations[name].gaps:
             texts = ", ".join(map(repr, gaps))

@@ -140,7 +140,10 @@ class _Session:
         packets = [self._connection._read_packet(FieldDescriptorPacket) for _ in range(count)]
         if packets:
             self._connection._read_packet()  # The end of the list.
-        return [Field(one.name, one.type_code, one.length, one.flags, one.charsetnr, bool(one.db)) for one in packets]
+        return [
+            Field(one.name, one.type_code, one.length, one.flags, one.charsetnr, bool(one.db), one.scale)
+            for one in packets
+        ]
 
     def _check_warnings(self, count: int) -> None:
         """Where PostgreSQL reports an error, MySQL substitutes a value and warns."""

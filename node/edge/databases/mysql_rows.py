@@ -24,6 +24,7 @@ _FIXED_BYTES = {**_INTEGER_BYTES, FLOAT: 4, DOUBLE: 8}
 _LENGTH_BYTES = {0xFC: 2, 0xFD: 3, 0xFE: 8}
 """After one of these markers, the length follows in so many bytes. A smaller byte is the length itself."""
 _UNUSED_NULL_BITS = 2
+_ANY_DECIMALS = 31
 _KINDS: dict[int, Kind] = {
     **dict.fromkeys((*_INTEGER_BYTES, BIT), "integer"),
     **dict.fromkeys((FLOAT, DOUBLE), "float"),
@@ -46,6 +47,7 @@ class Field:
     charset: int
     is_stored: bool
     """Whether it is a table's column, and not the result of an expression."""
+    decimals: int
     zero_dates: int = 0
     invalid_dates: int = 0
 
@@ -60,7 +62,7 @@ class Field:
             **dict.fromkeys((DATE, DATETIME, TIMESTAMP), self._date),
             YEAR: self._year,
             BIT: self._bits,
-            FLOAT: _float,
+            FLOAT: self._float,
             DOUBLE: lambda cell: struct.unpack("<d", cell)[0],
             DECIMAL: lambda cell: Decimal(cell.decode()),
             TIME: _time,
@@ -80,6 +82,13 @@ class Field:
 
     def _integer(self, cell: bytes) -> int:
         return int.from_bytes(cell, "little", signed=not self.flags & UNSIGNED_FLAG)
+
+    def _float(self, cell: bytes) -> float:
+        """The declared decimals, or else the shortest ones: 4.1, and not 4.099999904632568."""
+        value: float = struct.unpack("<f", cell)[0]
+        if self.is_stored and self.decimals < _ANY_DECIMALS:
+            return round(value, self.decimals)
+        return value if value.is_integer() else float(np.format_float_scientific(np.float32(value)))
 
     def _year(self, cell: bytes) -> int | None:
         year = int.from_bytes(cell, "little")
@@ -141,11 +150,6 @@ def row_decoder(fields: Sequence[Field]) -> Callable[[bytes], list[object]]:
         return row
 
     return decode
-
-
-def _float(cell: bytes) -> float:
-    """The double with the same shortest digits, as for PostgreSQL's real: 4.1, and not 4.099999904632568."""
-    return float(np.format_float_scientific(np.float32(struct.unpack("<f", cell)[0])))
 
 
 def _time(cell: bytes) -> str:

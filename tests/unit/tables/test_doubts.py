@@ -89,3 +89,9 @@ def test_a_json_row_with_a_repeated_key_is_unreadable(tmp_path):
     broken = open_rows(file_source(tmp_path / "rows.jsonl")).broken
 
     assert (broken.row, broken.reason) == (2, "the same key twice")
+
+
+def test_integers_that_differ_only_in_leading_zeros_are_reported(tmp_path):
+    (tmp_path / "rows.csv").write_text("account,month\n0010,01\n10,10\n,02\n")
+
+    assert notes(tmp_path / "rows.csv").startswith("values in account differ only in leading zeros")

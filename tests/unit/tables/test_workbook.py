@@ -113,7 +113,7 @@ def test_values_that_merging_hides_are_not_read(tmp_path):
 @pytest.mark.parametrize(
     ("code", "cell"),
     [
-        *((code, "120") for code in ("#,##0.00 USD", "CHF #,##0.00", "0.0 mg", "0 days")),
+        *((code, "120") for code in ("#,##0.00 USD", "CHF #,##0.00", "0.0 mg", "0 days", "[>40000]yyyy-mm-dd;0")),
         *((code, "1900-04-29") for code in ("[$-409]d-mmm-yy", "yyyy-mm-dd hh:mm:ss.000", "yyyy-mm-dd 00:00")),
     ],
 )

@@ -14,7 +14,7 @@ VARCHAR = 253
 
 
 def field(type_code, length=0, flags=0, charset=rows.BINARY_CHARSET, is_stored=True):
-    return rows.Field("a", type_code, length, flags, charset, is_stored)
+    return rows.Field("a", type_code, length, flags, charset, is_stored, 31)
 
 
 @pytest.mark.parametrize(
