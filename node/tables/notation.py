@@ -21,8 +21,8 @@ from node.tables.read_as import ReadAs
 
 _EXPONENT = "([eE][+-]?[0-9]{1,3})?"
 _TIME_OF_DAY = "([ T:]+[0-9]{1,2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)?( ?[AaPp][Mm])?)?"
-_MIDNIGHT = "[ T:](0?0:00(:00([.]0+)?)?|12:00(:00)? ?[Aa][Mm])$"
-"""Some programs add it to dates that have no time."""
+_MIDNIGHT = "([ T]|(^|[0-9]{4}|[-/.][0-9]{1,2}|日):)(0?0:00(:00([.]0+)?)?|12:00(:00)? ?[Aa][Mm])$"
+"""Some programs add it to plain dates. SAS puts a colon before it, not to be confused with that of 17:00:00."""
 _NONSTANDARD_TIME = f"{_MIDNIGHT}|[Mm]$|[ T:][0-9]:|[0-9]{4}:[0-9]"
 _MONTH_NAMES: Final = (
     "j[aä]n",

@@ -1,5 +1,6 @@
 """Reads Parquet files, normalizing each column to one Arrow type regardless of the writer."""
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -43,7 +44,9 @@ def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
         require_shape(columns=table.metadata.num_columns)
         names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
     index = _INDEX if _INDEX in names else None
-    notes = (f"skipped the pandas index column {_INDEX}",) if index else ()
+    notes: tuple[str, ...] = (f"skipped the pandas index column {_INDEX}",) if index else ()
+    if re.search(rb'"kind": ?"range", ?"name": ?"', metadata.get(b"pandas", b"")):
+        notes += ("pandas stored its named index outside the columns, so it is not read: call reset_index() first",)
     read_rows = cache(lambda part: _rows_per_read(source, part))
 
     def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:

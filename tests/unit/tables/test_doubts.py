@@ -95,3 +95,10 @@ def test_integers_that_differ_only_in_leading_zeros_are_reported(tmp_path):
     (tmp_path / "rows.csv").write_text("account,month\n0010,01\n10,10\n,02\n")
 
     assert notes(tmp_path / "rows.csv").startswith("values in account differ only in leading zeros")
+
+
+def test_a_named_range_index_of_pandas_is_reported(tmp_path):
+    index = '{"index_columns": [{"kind": "range", "name": "loan_id", "start": 1001, "stop": 1002, "step": 1}]}'
+    parquet.write_table(pa.table({"x": [1]}, metadata={"pandas": index}), tmp_path / "rows.parquet")
+
+    assert "call reset_index()" in notes(tmp_path / "rows.parquet")
