@@ -140,6 +140,8 @@ def entry_of(record: Record) -> AuditEntry:
     subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
     subject += f", as {str(fields['format']).upper()}" if "format" in fields else ""
     wording = _DOWNLOADS.get(str(fields.get("action"))) if record.event == "downloaded" else _WORDING.get(record.event)
+    if record.event == "study-proposed" and fields.get("amends"):
+        wording = "Amendment proposed"
     details = (
         f"{_LABELS.get(name, name.replace('_', ' '))}: {_text(value)}"
         for name, value in fields.items()

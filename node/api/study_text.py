@@ -58,6 +58,13 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
     return shlex.join([*words, *(["--robust"] if given.get("robust") else [])])
 
 
+def state_text(state: str, reason: str) -> str:
+    """A state with its reason. One such as "north refused: no consent" already names the state."""
+    if reason.partition(":")[0].split()[1:] == [state]:
+        return reason
+    return ": ".join(filter(None, [state, reason]))
+
+
 def term_rows(study: Study) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values."""
     plan = study["plan"] or {}
@@ -66,7 +73,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("id", study["id"]),
         ("purpose", study["purpose"]),
         *about_rows(study.get("about", {})),
-        ("state", ": ".join(filter(None, [study["state"], study["reason"]]))),
+        ("state", state_text(study["state"], study["reason"])),
         ("waiting for", ", ".join(study["awaited"])),
         ("amends", short(study["amends"] or "")),
         ("proposer", study["proposer"]),

@@ -348,9 +348,9 @@ def _print_plan(study: Study) -> None:
 
 
 def _query_row(query: QuerySummary) -> tuple[str, ...]:
-    from node.api.study_text import query_text
+    from node.api.study_text import query_text, state_text
 
-    outcome = ": ".join(filter(None, [query["state"], query["reason"]]))
+    outcome = state_text(query["state"], query["reason"])
     if query["decision"]:
         outcome = f"waiting for you: lepton stats approve {query['id'][:8]}"
     elif query["awaited"]:

@@ -14,6 +14,7 @@ from node.engine.tasks import TaskStore
 from node.web.members import applicants
 
 SECOND_APPROVAL = "Waiting for a second approver: {what}"
+STUDY_PAUSED = "A study is paused after an opt-out: {study}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +92,7 @@ def needs(
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
     ]
     items += [
-        Need("A study is paused after an opt-out: {study}", {"study": one["name"]}, f"/studies/{one['id']}")
+        Need(STUDY_PAUSED, {"study": one["name"]}, f"/studies/{one['id']}")
         if one.get("paused")
         else Need(
             "{by} proposed a study: {study}", {"by": one["proposer"], "study": one["name"]}, f"/studies/{one['id']}"

@@ -100,6 +100,7 @@ async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepte
 
         uses = [(use["version"], use["approved_by"]) for use in await entries(owner, "query-answered")]
         assert uses == [("1", ["annika"]), ("2", ["annika", "bobby"])]
+        assert [one["version"] for one in await entries(owner, "data-registered")] == ["1", "2"]
         (refusal,) = await entries(owner, "query-refused", data="rows")
         assert (refusal["fields"]["query"], refusal["source"], refusal["version"]) == (paused.hex(), "trail", "")
         assert "paused" in refusal["details"]
@@ -131,6 +132,7 @@ async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
             ("study-proposed", amendment.hex(), "submitted"),
             ("study-refused", amendment.hex(), "accepted"),
         ]
+        assert (found[0]["what"], found[5]["what"]) == ("Study proposed", "Amendment proposed")
         assert (found[2]["fields"]["query"], "fingerprint" in found[2]["details"]) == (query, False)
 
 

@@ -31,6 +31,7 @@ from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
 from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
+from node.web.notifications.events import current_events
 from tests.members import test_person_budgets as budgets
 from tests.members import test_validation as validation
 from tests.members.test_web import dashboard
@@ -195,8 +196,13 @@ async def test_the_dashboard_lists_and_resumes_a_paused_study(tmp_path):
         await bench.approve("m1", "", data_set="m1/rows")
         async with owner(bench.cluster["m1"]) as member:
             await member.data.exclude("rows", column="id", ids=[3])
+            (event,) = await current_events(member, bench.cluster["m1"].folder.root, "m1")
+            assert event.title == "A study is paused until you decide"
 
         async with dashboard(bench.cluster) as (_, _, browser):
+            for path in ("/studies", f"/studies/{study}"):
+                page = (await browser.open(path))[2]
+                assert (">paused<" in page, ">active<" in page) == (True, False)
             assert "paused after an opt-out" in (await browser.open("/"))[2]
             assert "Accept and resume" in (await browser.open(f"/studies/{study}"))[2]
             assert "can expose" in await confirmed(browser, "studies.approve", {"study": study})

@@ -57,6 +57,8 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         included = await review(net, choices={"include": ["SCORE_"]})
         assert included["choices"]["omit"] == []
         assert "WARNING: these options no longer apply: --omit SCORE_" in included["notes"]
+        is_change = [note.startswith("changes since study") for note in included["notes"]]
+        assert (is_change[-1], is_change) == (True, sorted(is_change))
 
 
 async def test_an_omitted_column_cannot_return_under_a_new_name_in_a_new_table():

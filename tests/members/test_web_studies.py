@@ -8,6 +8,8 @@ import re
 from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Histogram
+from node.api import Member
+from node.api.study_text import term_rows
 from node.cli.main import lepton
 from node.edge.storage import write_genesis_draft
 from tests.members.test_web import EVIL, dashboard
@@ -86,6 +88,20 @@ async def test_a_study_is_approved_queried_downloaded_and_verified(tmp_path):
     verified = json.loads((await asyncio.to_thread(CliRunner().invoke, lepton, [*command, "--json"])).stdout)
     assert (verified["kind"], verified["query"], verified["result"]["rows"]) == ("result", query.hex(), 59)
     assert "The result is valid" in (await asyncio.to_thread(CliRunner().invoke, lepton, command)).stdout
+
+
+async def test_an_amendment_shows_its_changes_first_and_its_refusal_once():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, _, owner), Member(m1.folder.root) as member:
+        first = await net.start()
+        amendment = (await net.propose(amends=first, quota=7)).hex()
+
+        page = (await owner.open(f"/studies/{amendment}"))[2]
+        await member.studies.refuse(amendment, "No.")
+
+        parts = (f"an amendment to study {first.hex()[:8]}", "7 queries (was: 99", "The rows of the data that you")
+        assert page.index(parts[0]) < page.index(parts[1]) < page.index(parts[2])
+        assert "an amendment" not in (await owner.open(f"/studies/{first.hex()}"))[2]
+        assert ("state", "m1 refused: No.") in term_rows(await member.studies.get(amendment))
 
 
 async def test_studies_and_queries_are_refused_and_withdrawn():

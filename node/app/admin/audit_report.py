@@ -10,7 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -124,10 +124,14 @@ class Report:
 
     def records(self, since_ms: int = 0) -> Iterator[Record]:
         """The records in the order of their times, at least those since `since_ms`."""
+        numbers = cache(self._facts.version_numbers) if self._facts else None
         for record in heapq.merge(self._from_trail(since_ms), self._from_ledger(), key=lambda one: one.time_ms):
             fields = record.fields
             if "attempt" in fields:
                 record.outcome = self._outcomes.get(str(fields["attempt"]), "unknown")
+            # The ledger numbers a version only when it accepts the registration.
+            if record.event == "data-registered" and numbers and not record.outcome.startswith("rejected"):
+                fields["version"] = numbers(str(fields.get("data"))).get(str(fields.get("fingerprint")))
             if record.event in _PROPOSALS:
                 fields |= self._created.get(record.key, {})
                 record.outcome = "submitted" if record.outcome == "accepted" else record.outcome

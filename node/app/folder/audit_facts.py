@@ -20,7 +20,7 @@ from node.base.crypto import digest
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.ledger.audit import payload_of
-from node.ledger.contracts import access, agreements, studies, tasks, training
+from node.ledger.contracts import access, agreements, sharing, studies, tasks, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -184,6 +184,14 @@ class Facts:
         query = training.job(view(self.state, training.CONTRACT), key := Digest(bytes.fromhex(id_)))
         study = studies.study(view(self.state, studies.CONTRACT), key)
         return ((query.study if query else study.terms.amends if study else None) or b"").hex()
+
+    def version_numbers(self, data: str) -> dict[str, int | None]:
+        """A data set's version numbers by fingerprint; None for one that was registered more than once."""
+        numbers: dict[str, int | None] = {}
+        for version in sharing.versions(view(self.state, sharing.NAME), data):
+            fingerprint = version.commitment.hex()
+            numbers[fingerprint] = None if fingerprint in numbers else version.number
+        return numbers
 
     def _subject(self, call: Any) -> Fields:
         """What a payload refers to."""

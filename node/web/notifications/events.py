@@ -8,7 +8,7 @@ from typing import Literal
 from node.api import Member
 from node.api.jobs import ACTIVE
 from node.api.shapes import Status
-from node.web.attention import SECOND_APPROVAL, Need, decisions
+from node.web.attention import SECOND_APPROVAL, STUDY_PAUSED, Need, decisions
 
 _SUBJECTS = {
     "jobs": "A training job",
@@ -20,6 +20,10 @@ _SUBJECTS = {
     "members": "A change to the network",
 }
 """By the first part of the page's path."""
+_TITLES = {
+    SECOND_APPROVAL: "A decision waits for a second approver",
+    STUDY_PAUSED: "A study is paused until you decide",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +55,7 @@ def _ended(job: str, state: str) -> Event:
 def _decision(need: Need) -> Event:
     subject = _SUBJECTS.get(need.link.split("/")[1].partition("#")[0], "Something")
     key = hashlib.sha256(repr(need).encode()).hexdigest()[:32]
-    is_second = need.text == SECOND_APPROVAL
-    title = "A decision waits for a second approver" if is_second else f"{subject} waits for your decision"
+    title = _TITLES.get(need.text, f"{subject} waits for your decision")
     return Event("decision", f"decision/{key}", title, need.link)
 
 

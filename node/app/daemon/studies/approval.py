@@ -329,7 +329,8 @@ class StudyApprovals:
             return review | {"problems": [str(error)]}, stored
         problems, warnings = await self._check_versions(study, chosen, path, stored)
         warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
-        notes = (*self._change_notes(study), *chosen.notes, *loaded.notes, *warnings)
+        # A long list of changes must not hide the warnings.
+        notes = (*chosen.notes, *loaded.notes, *warnings, *self._change_notes(study))
         review |= {
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
