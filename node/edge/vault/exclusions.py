@@ -6,7 +6,7 @@ a version and each commitment to a file that may not be used. Those hold only th
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -141,14 +141,18 @@ class ExclusionStore:
         """Keep other commands from adding a version of the data set, which could miss a new list. Raises `Busy`."""
         self._vault.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        try:
-            lock = take_lock(self._folder / f"{name}.lock")
-        except BlockingIOError as error:
-            raise Busy(f"another command is adding a version of {name}: wait for it to finish") from error
-        try:
+        path = self._folder / f"{name}.lock"
+        busy = f"another command is adding a version of {name}: wait for it to finish"
+        with ExitStack() as stack:
+            try:
+                stack.callback(os.close, lock := take_lock(path))
+            except BlockingIOError as error:
+                raise Busy(busy) from error
+            # Its last holder may have deleted the file after this process opened it.
+            if not os.fstat(lock).st_nlink:
+                raise Busy(busy)
+            stack.callback(path.unlink, missing_ok=True)
             yield
-        finally:
-            os.close(lock)
 
     def _retiring(self) -> set[str]:
         return {marker.read_text() for marker in self._folder.glob(f"retired/{'[0-9a-f]' * 64}")}

@@ -11,7 +11,7 @@ from node.ledger.contracts.training import Aggregation
 JOB = {
     **dict.fromkeys(Job.__required_keys__),
     **{name: [] for name in ("absent", "failing", "awaited", "contributors", "notes", "false_sums", "queued_behind")},
-    **{name: {} for name in ("weights", "left_out", "used", "protections")},
+    **{name: {} for name in ("weights", "left_out", "used", "protections", "about")},
     "aggregation": aggregation_as_json(Aggregation()),
     "name": "heart",
     "state": "proposed",

@@ -38,6 +38,7 @@ def test_trees_have_their_own_rounds_and_no_settings_of_averaging():
         "minimum": 2,
         "participants": ["east", "west"],
         "aggregation": {"secure": False},
+        "about": {},
     }
     assert dict(describe_terms(TREES)) == {
         "Aggregation": "exact sums of histograms, over all participants",
