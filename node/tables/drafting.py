@@ -47,8 +47,8 @@ class DraftColumn:
 
     @property
     def type(self) -> str:
-        """The narrowest matching type; `text` if the column is empty."""
-        return self.types[0] if self.values else "text"
+        """The narrowest matching type; `text` if the column is empty, or none matches."""
+        return self.types[0] if self.values and self.types else "text"
 
     @property
     def categories(self) -> tuple[str, ...]:

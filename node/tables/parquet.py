@@ -25,7 +25,7 @@ from node.base.file_limits import (
 )
 from node.tables.errors import TableError, reporting_limits
 from node.tables.parquet_sizes import group_sizes
-from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, listed
 from node.tables.sources import TableSource
 from node.tables.typed import to_canonical_type
 
@@ -43,10 +43,13 @@ def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
     with _opened(source) as table:
         require_shape(columns=table.metadata.num_columns)
         names, metadata = tuple(table.schema_arrow.names), table.schema_arrow.metadata or {}
+        periods = [column.name for column in table.schema_arrow if _is_period(column)]
     index = _INDEX if _INDEX in names else None
     notes: tuple[str, ...] = (f"skipped the pandas index column {_INDEX}",) if index else ()
     if re.search(rb'"kind": ?"range", ?"name": ?"', metadata.get(b"pandas", b"")):
         notes += ("pandas stored its named index outside the columns, so it is not read: call reset_index() first",)
+    if periods:
+        notes += (f"the pandas periods in {listed(periods)} are read as numbers, not dates: call to_timestamp() first",)
     read_rows = cache(lambda part: _rows_per_read(source, part))
 
     def batches(part: tuple[str, ...] | None) -> Iterator[Batch]:
@@ -57,6 +60,12 @@ def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
         return RawTable(part, lambda: batches(part))
 
     return RawTable(names, lambda: batches(None), notes, index_column=index, select=select, metadata=metadata)
+
+
+def _is_period(column: Any) -> bool:
+    """pyarrow knows the extension type only if pandas has registered it."""
+    stored = (column.metadata or {}).get(b"ARROW:extension:name")
+    return stored == b"pandas.period" or getattr(column.type, "extension_name", "") == "pandas.period"
 
 
 def _as_in_other_formats(batch: Batch) -> Batch:

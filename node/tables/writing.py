@@ -154,10 +154,17 @@ class _JsonLinesWriter(TableWriter):
     def write(self, cells: Any) -> None:
         for values in zip(*map(as_python, cells.columns), strict=True):
             row = dict(zip(cells.schema.names, values, strict=True))
-            self._file.write(json.dumps(row, ensure_ascii=False, default=str).encode() + b"\n")
+            self._file.write(json.dumps(row, ensure_ascii=False, default=_json_text).encode() + b"\n")
 
     def finish(self) -> None:
         pass
+
+
+def _json_text(value: Any) -> str:
+    try:
+        return value.decode() if isinstance(value, bytes) else str(value)
+    except UnicodeDecodeError as error:
+        raise TableError("JSON Lines cannot hold binary data: drop the column, or write a Parquet file") from error
 
 
 class _WorkbookWriter(TableWriter):

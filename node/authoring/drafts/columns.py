@@ -42,6 +42,7 @@ SKEW_MAX: Final = 3.0
 """A column with a higher skewness is log-transformed, if that reduces the skew enough."""
 DATE_PARTS: Final = {"date": ("month", "weekday"), "time": ("month", "weekday", "hour")}
 """The features of each type of date."""
+_UNTYPED = "it has lists or binary data; if that is text, convert the file to CSV"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +87,8 @@ def from_cells(column: DraftColumn, cells: Any, *, keeps_flags: bool = False, sp
     """
     if not column.values:
         return Input(column.name, why_not="all values are missing")
+    if not column.types:
+        return Input(column.name, why_not=_UNTYPED)
     if is_checkbox(column.name, cells, column.markers):
         return Input(column.name, "boolean", checkbox=True, remarks=(count_marks(cells).assumption,))
     distinct = count_distinct(column, cells)
@@ -119,6 +122,8 @@ def _compact_dates(column: DraftColumn, cells: Any) -> Input | None:
 
 def as_label(column: DraftColumn, cells: Any) -> Input:
     """Like `by_type`, but long numbers may be dates or classes."""
+    if not column.types:
+        return Input(column.name, why_not=_UNTYPED)
     if dates := _compact_dates(column, cells):
         return dates
     if evidence := why_long_code(column, cells):

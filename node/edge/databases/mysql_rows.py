@@ -91,6 +91,8 @@ class Field:
         return value if value.is_integer() else float(np.format_float_scientific(np.float32(value)))
 
     def _year(self, cell: bytes) -> int | None:
+        if self.is_stored and self.length == 2:
+            raise DatabaseError(f"column {self.name} is a YEAR(2), which lacks the century: select YEAR(COLUMN)")
         year = int.from_bytes(cell, "little")
         self.zero_dates += not year
         return year or None

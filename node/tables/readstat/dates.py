@@ -106,8 +106,8 @@ def as_iso_text(numbers: Any, format_: DateFormat) -> Any:
     instants = pa.array(format_.epoch + microseconds.astype("timedelta64[us]"))
     texts = (instants.cast(pa.date32(), safe=False) if format_.kind == "date" else instants).cast(pa.string())
     if format_.kind == "time":
-        # Stata shows the time of day of a full date with the same formats.
-        has_date = (np.abs(microseconds) > _YEAR_MICROSECONDS) & format_.unit.endswith("millisecond")
+        # Stata and SAS show the time of day of a full date with the same formats.
+        has_date = (np.abs(microseconds) > _YEAR_MICROSECONDS) & (format_.epoch == _SAS_EPOCH)
         texts = pc.if_else(has_date, texts, _durations(microseconds))
     if format_.kind != "date":
         texts = pc.utf8_rtrim(pc.utf8_rtrim(texts, "0"), ".")

@@ -212,7 +212,10 @@ def _is_time_format(code: str) -> bool:
     """Letters such as d and m also occur in unquoted units, as in `#,##0.00 USD`."""
     # After a condition, such as [>40000], either section may apply to a positive number.
     sections = code.split(";")[: 2 if re.search(r"\[[<>=]", code) else 1]
-    return is_date_format(code) and not any(_DIGIT_PLACEHOLDER.search(STRIP_RE.sub("", each)) for each in sections)
+    is_era = re.fullmatch("g+e+", STRIP_RE.sub("", sections[0])) is not None
+    return (is_era or is_date_format(code)) and not any(
+        _DIGIT_PLACEHOLDER.search(STRIP_RE.sub("", each)) for each in sections
+    )
 
 
 def _row_number(reference: str | None, previous: int) -> int:

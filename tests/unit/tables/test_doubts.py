@@ -1,13 +1,16 @@
 """Notes on files that are valid, but probably not read as their author meant."""
 
 import csv
+import tomllib
 
 import pyarrow as pa
 import pytest
 from openpyxl import Workbook
 from pyarrow import parquet
 
+from node.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.tables import file_source, open_rows, parse_read_as
+from node.tables.writing import open_writer
 
 
 def notes(path, *read_as, **options):
@@ -102,3 +105,32 @@ def test_a_named_range_index_of_pandas_is_reported(tmp_path):
     parquet.write_table(pa.table({"x": [1]}, metadata={"pandas": index}), tmp_path / "rows.parquet")
 
     assert "call reset_index()" in notes(tmp_path / "rows.parquet")
+
+
+def test_periods_of_pandas_are_reported(tmp_path):
+    extension = {"ARROW:extension:name": "pandas.period", "ARROW:extension:metadata": '{"freq": "M"}'}
+    schema = pa.schema([pa.field("month", pa.int64(), metadata=extension)])
+    parquet.write_table(pa.table({"month": [648]}, schema), tmp_path / "rows.parquet")
+
+    assert notes(tmp_path / "rows.parquet").startswith("the pandas periods in month are read as numbers")
+
+
+def test_binary_text_is_written_to_json_lines_as_text(tmp_path):
+    with open_writer(tmp_path / "rows.jsonl") as writer:
+        writer.write(pa.record_batch({"city": ["Zürich".encode()]}))
+
+    assert (tmp_path / "rows.jsonl").read_text("utf-8") == '{"city": "Zürich"}\n'
+
+
+def test_a_draft_leaves_out_lists_and_binary_data(tmp_path):
+    columns = {"y": [0, 1] * 50, "x": [at / 7 for at in range(100)], "raw": [b"a", b"b"] * 50, "tags": [[1], []] * 50}
+    parquet.write_table(pa.table(columns), tmp_path / "rows.parquet")
+
+    text = draft_from_rows(tmp_path / "rows.parquet", "y").text(
+        source="rows", out="job.toml", name="y", purpose="tests"
+    )
+
+    assert [column["name"] for column in tomllib.loads(text)["recipe"]["columns"]] == ["x"]
+    assert text.count("it has lists or binary data") == 2
+    with pytest.raises(JobDraftError, match="cannot use tags as the label: it has lists"):
+        draft_from_rows(tmp_path / "rows.parquet", "tags")

@@ -167,7 +167,8 @@ def test_a_formatted_cell_in_the_last_row_and_column_adds_nothing(tmp_path, widt
         book.active.append(row)
     book.active["XFD1048576"].font = Font(bold=True)
     if merge:
-        book.active.merged_cells.add("A31:XFC1048576")
+        book.active.merged_cells.add("A31:A1048576")
+        book.active.merged_cells.add("B32:XFC1048576")
     book.save(tmp_path / "rows.xlsx")
 
     table, rows = read(tmp_path / "rows.xlsx")

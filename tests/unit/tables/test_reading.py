@@ -118,7 +118,8 @@ def test_a_name_that_comes_late_is_told(tmp_path: Path) -> None:
     path.write_text('{"a": 1}\n' * SAMPLE_LINES + '{"a": 1, "b": 2}\n')
     _, numbers, broken = read(path)
     assert len(numbers) == SAMPLE_LINES
-    assert broken == [(SAMPLE_LINES + 1, f"a key that none of the first {SAMPLE_LINES} rows has")]
+    reason = f"a key that none of the first {SAMPLE_LINES} rows has (add it to the first row, as null)"
+    assert broken == [(SAMPLE_LINES + 1, reason)]
 
 
 def test_a_line_without_end_is_not_held_in_memory(tmp_path: Path) -> None:

@@ -223,6 +223,7 @@ def test_expected_categories_choose_between_labels_and_codes(write, labels, hint
         ("rows.dta", "%-td", -1, "1959-12-31"),
         ("rows.dta", "%tc", 1479596200500, "2006-11-19 22:56:40.5"),
         ("rows.dta", "%tC", 1479596223000, "2006-11-19 22:56:40"),
+        ("rows.xpt", "TOD8.", 1898692200, "2020-03-01 14:30:00"),
         ("rows.dta", "%tcHH:MM", 36600000, "10:10:00"),
         ("rows.dta", "%tcHH:MM", 1898692200000, "2020-03-01 14:30:00"),
         ("rows.dta", "%tw", 2601, "2010-01-08"),

@@ -114,7 +114,10 @@ def test_values_that_merging_hides_are_not_read(tmp_path):
     ("code", "cell"),
     [
         *((code, "120") for code in ("#,##0.00 USD", "CHF #,##0.00", "0.0 mg", "0 days", "[>40000]yyyy-mm-dd;0")),
-        *((code, "1900-04-29") for code in ("[$-409]d-mmm-yy", "yyyy-mm-dd hh:mm:ss.000", "yyyy-mm-dd 00:00")),
+        *(
+            (code, "1900-04-29")
+            for code in ("[$-409]d-mmm-yy", "[$-411]ge", "yyyy-mm-dd hh:mm:ss.000", "yyyy-mm-dd 00:00")
+        ),
     ],
 )
 def test_an_unquoted_unit_does_not_make_a_date(tmp_path, code, cell):
