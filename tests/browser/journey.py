@@ -100,7 +100,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
     await east.page.get_by_role("link", name="Overview").click()
     await east.page.get_by_role("link", name="north asks you to sign: Health study").click()
     await east.look("agreement")
-    await east.page.get_by_role("button", name="Sign").click()
+    await east.page.get_by_role("button", name="Sign", exact=True).click()
     await east.page.get_by_role("button", name="Publish").click()
     await page.get_by_text("in force").wait_for()
 
