@@ -249,7 +249,8 @@ def _are_units(record: Sequence[str], below: Records) -> bool:
     numeric = [at for at in range(len(record)) if _are_numbers([row[at] for row in below])]
     filled = [record[at] for at in numeric if record[at]]
     texts = [cell for cell in filled if not is_na(cell)]
-    if not filled or any(map(is_number, texts)):
+    # A detection limit, such as <0.01, is a measurement.
+    if not filled or any(is_number(text.lstrip("<>=\u2264\u2265 ")) for text in texts):
         return False
     if any(record[at] for at in range(len(record)) if at not in numeric):
         return len(texts) > 1

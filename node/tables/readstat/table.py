@@ -67,7 +67,8 @@ def read_statistical_file(
                 cells = pa.RecordBatch.from_arrays([column.converted(part) for column, part in parts], names=names)
                 rows = np.arange(done + 1, done + 1 + len(cells), dtype=np.int64)
                 done += len(cells)
-                yield Batch(rows, cells, (), source.size_bytes * done // count)
+                doubts = _padding_doubts(source, chunk) if done == count and source.kind == "xpt" else {}
+                yield Batch(rows, cells, (), source.size_bytes * done // count, doubts=doubts)
 
     return RawTable(
         names,
@@ -81,6 +82,15 @@ def read_statistical_file(
         rounded=frozenset(column.variable.name for column in columns if column.is_rounded),
         applied_codes=frozenset((column.variable.name, code) for column in columns for code in column.applied_codes),
     )
+
+
+def _padding_doubts(source: TableSource, last_chunk: Sequence[Any]) -> dict[str, str]:
+    """Some transport files are padded with NUL instead of blanks, which looks like rows of zeros."""
+    with source.open() as file:
+        file.seek(source.size_bytes - 1)
+        if file.read(1) != b"\0" or any(values[-1].as_py() for values in last_chunk):
+            return {}
+    return {"": "the last rows have only zeros, and may be the file's padding: check the number of rows"}
 
 
 def _scan(

@@ -134,3 +134,9 @@ def test_a_draft_leaves_out_lists_and_binary_data(tmp_path):
     assert text.count("it has lists or binary data") == 2
     with pytest.raises(JobDraftError, match="cannot use tags as the label: it has lists"):
         draft_from_rows(tmp_path / "rows.parquet", "tags")
+
+
+def test_a_first_row_of_detection_limits_is_not_a_row_of_units(tmp_path):
+    (tmp_path / "rows.csv").write_text("arm,crp,troponin\nplacebo,<5,< 0.01\n" + "drug,7,0.2\n" * 20)
+
+    assert open_rows(file_source(tmp_path / "rows.csv")).count == 21

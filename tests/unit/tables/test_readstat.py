@@ -318,3 +318,12 @@ def test_missing_extra_says_what_to_install(write, monkeypatch):
 def test_formats_cannot_be_written(tmp_path):
     with pytest.raises(TableError, match="unsupported extension"), open_writer(tmp_path / "out.sav"):
         pass
+
+
+def test_a_transport_file_that_is_padded_with_nul_is_reported(write):
+    path = write("rows.xpt", {"dose": [1.0, 2.0, 0.0], "change": [3.0, 4.0, 0.0]}, file_format_version=5)
+    assert open_rows(file_source(path)).notes == ()
+
+    path.write_bytes(path.read_bytes()[:-32] + bytes(32))
+
+    assert "may be the file's padding" in open_rows(file_source(path)).notes[0]
