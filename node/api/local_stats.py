@@ -13,6 +13,7 @@ from node.analytics.data.drafting import local_plan
 from node.analytics.data.reading import describe_suspected, read_rows, with_missing_codes
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
+from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, Cohort, Plan
 from node.analytics.spec.query import Analysis
@@ -79,7 +80,7 @@ class LocalStats(Queries):
 
     def _compute(self, path: Path, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
         source, sites = file_source(path), (self._data.name,)
-        plan = declared or self._inferred_plan(source, request)
+        plan, left_out = (declared, ()) if declared else self._inferred_plan(source, request)
         query, base = request.query(plan), Cohort() if cohort is None else plan.cohort(cohort)
         choices = self._choices
         if declared is None:
@@ -101,12 +102,13 @@ class LocalStats(Queries):
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
-        notes = (*rows.notes, *describe_suspected(rows.suspected))
+        notes = (*left_out, *rows.notes, *describe_suspected(rows.suspected))
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
             notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)
         return StatsResult(build_report(result, analysis), notes=notes)
 
-    def _inferred_plan(self, source: TableSource, request: QueryRequest) -> Plan:
+    def _inferred_plan(self, source: TableSource, request: QueryRequest) -> tuple[Plan, Sequence[str]]:
+        """The plan, and notes on the columns that a Table 1 of all columns lacks."""
         uses = request.uses([*column_names(source, self._read_as), SITE])
         # A missing code must not become a level.
         read_as = with_missing_codes(source, self._read_as, self._choices)
@@ -115,4 +117,6 @@ class LocalStats(Queries):
         for name in uses:
             if name in draft.left_out:
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
-        return draft.plan
+        query = request.query(draft.plan)
+        wants_all = isinstance(query, Table1) and not uses.keys() >= set(query.variables)
+        return draft.plan, [f"left out {name!r}: {why}" for name, why in draft.left_out.items() if wants_all]

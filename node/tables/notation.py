@@ -143,15 +143,15 @@ class FormatDetector:
         `texts` maps columns that must be read as text to values that never count as missing. `gaps` are markers that
         always count as missing.
         """
-        seen_shapes = {
-            shape for column in self._columns.values() if not column.is_mostly_text for shape in column.shapes
-        }
+        for name in () if read_as.is_legacy else self._with_floats:
+            self._columns[name].has_floats = True
+        # A stored number says nothing about how the author writes numbers as text.
+        written = [column for column in self._columns.values() if not (column.is_mostly_text or column.has_floats)]
+        seen_shapes = {shape for column in written for shape in column.shapes}
         decimal = read_as.decimal or _only([(".", seen_shapes & {*_BY_POINT}), (",", seen_shapes & {*_BY_COMMA})])
         day_first = read_as.day_first
         if day_first is None:
             day_first = _only([(True, seen_shapes & {"day, month"}), (False, seen_shapes & {"month, day"})])
-        for name in () if read_as.is_legacy else self._with_floats:
-            self._columns[name].has_floats = True
         notations = {name: column.notation(decimal, day_first) for name, column in self._columns.items()}
         # A missing-value marker seen in a numeric column also applies to text columns, unless it is alphabetic: there,
         # ND may be North Dakota and NA may be Namibia.

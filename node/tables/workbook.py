@@ -69,6 +69,8 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
     if any(each.last > each.first > layout.header_index + 1 for each in merged):
         notes.append("the value of a merged cell is repeated in each row that it spans")
+    if any(each.first > layout.header_index + 1 and each.column < min(each.last_column, width - 1) for each in merged):
+        notes.append("a cell that is merged across columns has its value in the first; the others are missing")
     return RawTable(
         layout.names,
         batches,

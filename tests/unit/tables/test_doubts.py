@@ -8,6 +8,7 @@ import pytest
 from openpyxl import Workbook
 from pyarrow import parquet
 
+import lepton
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.tables import file_source, open_rows, parse_read_as
 from node.tables.writing import open_writer
@@ -140,3 +141,11 @@ def test_a_first_row_of_detection_limits_is_not_a_row_of_units(tmp_path):
     (tmp_path / "rows.csv").write_text("arm,crp,troponin\nplacebo,<5,< 0.01\n" + "drug,7,0.2\n" * 20)
 
     assert open_rows(file_source(tmp_path / "rows.csv")).count == 21
+
+
+def test_a_table_of_all_columns_names_those_that_it_leaves_out(tmp_path):
+    (tmp_path / "rows.csv").write_text("seen,age\n" + "".join(f"2024-01-{day:02},{day}\n" for day in range(1, 21)))
+    stats = lepton.local_stats(tmp_path / "rows.csv")
+
+    assert "left out 'seen': a date" in str(stats.table1())
+    assert "left out" not in str(stats.table1(["age"]))

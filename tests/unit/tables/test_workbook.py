@@ -108,6 +108,7 @@ def test_values_that_merging_hides_are_not_read(tmp_path):
         "y": ["11", "21", None, None, "51"],
         "z": [None, "22", "32", "42", "52"],
     }
+    assert "merged across columns" in open_rows(file_source(tmp_path / "rows.xlsx")).notes[-1]
 
 
 @pytest.mark.parametrize(
@@ -138,3 +139,13 @@ def test_placeholder_results_of_formulas_are_reported(tmp_path, is_calculated):
         rewrite(path, lambda name, xml: (name, xml.replace("</workbook>", '<calcPr fullCalcOnLoad="1"/></workbook>')))
 
     assert ("cell B2 are read as 0" in "".join(open_rows(file_source(path)).notes)) != is_calculated
+
+
+def test_stored_numbers_do_not_decide_how_text_in_another_column_is_read(tmp_path):
+    book = Workbook()
+    for row in (["rate", "amount"], [0.25, "1.355"], [1.5, "12.400"]):
+        book.active.append(row)
+    book.save(tmp_path / "rows.xlsx")
+
+    with pytest.raises(TableError, match=r"column amount, .* pass --read-as decimal-comma"):
+        read(tmp_path / "rows.xlsx")
