@@ -5,11 +5,11 @@ import select
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NoReturn, cast
+from typing import IO, Any, BinaryIO, Final, NoReturn, Protocol, cast
 
 import psutil
 
@@ -32,6 +32,34 @@ class Introduction:
     layout: Layout
 
 
+class Child(Protocol):
+    """The part of `subprocess.Popen` that controls a process with piped stdin and stdout."""
+
+    pid: int
+    stdin: IO[bytes] | None
+    stdout: IO[bytes] | None
+
+    def poll(self) -> int | None: ...
+    def wait(self) -> int: ...
+    def kill(self) -> None: ...
+
+
+def _start_interpreter(arguments: Sequence[str], environment: Mapping[str, str], cwd: Path | None) -> Child:
+    return subprocess.Popen(
+        [sys.executable, "-P", "-B", "-m", "node.learning.script.runner", *arguments],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        cwd=cwd,
+        # In the sandbox, vault data is an inherited descriptor. The daemon's pipes are not inheritable.
+        close_fds=False,
+        env=environment,
+    )
+
+
+starters: Final[list[Callable[[Sequence[str], Mapping[str, str], Path | None], Child]]] = [_start_interpreter]
+"""The last one starts `runner`. The simulator adds its own, which uses a process that has imported torch already."""
+
+
 class ScriptProcess:
     """A script that waits in `lepton.rounds`. Methods block, and raise `ScriptError`."""
 
@@ -40,15 +68,8 @@ class ScriptProcess:
     ) -> None:
         """Run the script up to its loop."""
         arguments = [argument.replace(DATA_PLACEHOLDER, data) for argument in arguments]
-        self._process = subprocess.Popen(
-            [sys.executable, "-P", "-B", "-m", "node.learning.script.runner", str(script), *arguments],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=cwd,
-            # In the sandbox, vault data is an inherited descriptor. The daemon's pipes are not inheritable.
-            close_fds=False,
-            env={**environment, **OFFLINE_ENVIRONMENT, DATA_VARIABLE: data},
-        )
+        environment = {**environment, **OFFLINE_ENVIRONMENT, DATA_VARIABLE: data}
+        self._process = starters[-1]([str(script), *arguments], environment, cwd)
         self._requests, self._replies = cast(BinaryIO, self._process.stdin), cast(BinaryIO, self._process.stdout)
         advice = "Replace its loop over epochs with: for epoch in lepton.rounds(model, examples=...)"
         facts, (layout,) = self._receive("before its loop began", advice)
