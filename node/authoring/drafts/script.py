@@ -67,7 +67,7 @@ def draft_script(
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
     draft = DraftFiles.plan(out, files=files, data=data, force=force)
     script, data = script.resolve(), data.resolve()
-    words = [_portable(word, data, draft.extra) for word in arguments]
+    words = [portable_argument(word, data, draft.extra) for word in arguments]
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         (folder := Path(scratch, "outputs")).mkdir()
         link_files({name: str(path) for name, path in draft.extra.items()}, folder)
@@ -108,7 +108,7 @@ def draft_script(
     return ScriptDraft(facts.default, draft.program, tuple(sources), tuple(words), notes)
 
 
-def _portable(word: str, data: Path, extra: Mapping[str, Path]) -> str:
+def portable_argument(word: str, data: Path, extra: Mapping[str, Path]) -> str:
     """Replace a path to the data or to an extra file with one that works at every member."""
     option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
     if value and os.path.exists(value):

@@ -46,9 +46,9 @@ def check_classes(rows: Rows, *, is_strict: bool) -> list[str]:
     return [rows.examples.class_mismatch]
 
 
-def read_all_rows(recipe: Recipe, paths: Sequence[Path]) -> Rows:
+def read_all_rows(recipe: Recipe, paths: Sequence[Path], read_as: Sequence[str] = ()) -> Rows:
     """Read the labelled rows of several files as one table. Raises `LearnerError`."""
-    tables = [read_rows(recipe, path, labelled=True) for path in paths]
+    tables = [read_rows(recipe, path, labelled=True, read_as=read_as) for path in paths]
     for rows in tables:
         check_classes(rows, is_strict=recipe.follows_pytorch)
     if len(tables) == 1:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.drafts.script import _portable, _recipe_lines, draft_script
+from node.authoring.drafts.script import _recipe_lines, draft_script, portable_argument
 from node.authoring.drafts.script_sources import requirements_of, script_sources
 from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
@@ -57,7 +57,7 @@ def test_only_imported_modules_are_published(tmp_path):
 def test_paths_in_arguments_work_at_every_member(word, expected, tmp_path, monkeypatch):
     monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "models/base/config.json": ""}))
 
-    assert _portable(word, Path("rows").resolve(), {"base": Path("models/base").resolve()}) == expected
+    assert portable_argument(word, Path("rows").resolve(), {"base": Path("models/base").resolve()}) == expected
 
 
 @pytest.mark.parametrize(
