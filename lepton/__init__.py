@@ -7,6 +7,7 @@ from node import __version__
 
 if TYPE_CHECKING:
     from node.api.blocking import connect, local_stats
+    from node.learning.script.batching import batches
     from node.learning.script.environment import ScriptError, data_path, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
@@ -17,6 +18,7 @@ _MODULES: Final[dict[str, str]] = {
     "TrainerCallback": "node.learning.script.trainer",
     "Round": "node.learning.script.loop",
     "ScriptError": "node.learning.script.environment",
+    "batches": "node.learning.script.batching",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
@@ -26,7 +28,17 @@ _MODULES: Final[dict[str, str]] = {
 """The module that defines each public name."""
 
 # The callbacks are left out, because each imports its framework.
-__all__ = ["Round", "ScriptError", "__version__", "connect", "data_path", "local_stats", "rounds", "total_rounds"]
+__all__ = [
+    "Round",
+    "ScriptError",
+    "__version__",
+    "batches",
+    "connect",
+    "data_path",
+    "local_stats",
+    "rounds",
+    "total_rounds",
+]
 
 
 def __getattr__(name: str) -> Any:

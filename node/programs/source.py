@@ -36,7 +36,9 @@ class _Unpacked:
         for name, text in self.files.items():
             (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
             # With a byte order mark, Python refuses to read a file in any other encoding than the reviewer did.
-            (self.folder / name).write_text(text, "utf-8-sig" if name.endswith(".py") else "utf-8")
+            # Files that declare none get no mark, because `exec(open(file).read())` would fail on it.
+            may_declare = name.endswith(".py") and any("coding" in line for line in text.split("\n", 2)[:2])
+            (self.folder / name).write_text(text, "utf-8-sig" if may_declare else "utf-8")
         self._paths = [str(self.folder), self._temporary.name]
         sys.path[:0] = self._paths
         importlib.invalidate_caches()

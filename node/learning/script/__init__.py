@@ -8,4 +8,6 @@ The script is the main module of a child process of the job's worker, inside the
 | `process` | worker, or the command that drafts | starts the script and sends it requests |
 | `runner` | script | runs the file |
 | `loop`, `session` | script | `lepton.rounds`, and its answers to the requests |
+| `batching` | script | `lepton.batches` |
+| `strays` | script | finds trained parameters outside the model |
 """

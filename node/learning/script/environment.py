@@ -1,13 +1,15 @@
 """What a script can ask about its job before its loop begins. This module must not import torch."""
 
 import os
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar, overload
 
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.ports import LearnerError
 
 DATA_VARIABLE: Final = "LEPTON_SCRIPT_DATA"
 """The approved data's path. It is set only for a script that Lepton runs."""
+
+_NO_DEFAULT: Final = object()
 
 T = TypeVar("T")
 
@@ -21,13 +23,25 @@ def in_job() -> bool:
     return DATA_VARIABLE in os.environ
 
 
-def data_path(default: T) -> str | T:
+@overload
+def data_path() -> str: ...
+@overload
+def data_path(default: T) -> str | T: ...
+def data_path(default: Any = _NO_DEFAULT) -> Any:
     """Return the path of the file or folder that this member approved for the job. It is read-only.
 
     Args:
         default: The result outside Lepton. If it is a `Path`, so is the result inside.
+
+    Raises:
+        ScriptError: Lepton does not run the script, and there is no default.
     """
     if not in_job():
+        if default is _NO_DEFAULT:
+            raise ScriptError(
+                "lepton.data_path() has no path, because Lepton does not run this script. Give it a default, such as "
+                'lepton.data_path(default="data/"), or run: lepton simulate SCRIPT --data PATH'
+            )
         return default
     path = os.environ[DATA_VARIABLE]
     return type(default)(path) if isinstance(default, os.PathLike) else path  # type: ignore[call-arg]

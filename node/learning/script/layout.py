@@ -14,6 +14,17 @@ SCRIPT_FOLDER: Final = "training-script"
 LAYOUT_FILE: Final = "model.json"
 DATA_PLACEHOLDER: Final = "{data}"
 """Stands for the approved data's path in a script's arguments."""
+VERSION_SETTING: Final = "script_version"
+"""The key in a job's `config` for the rules that its draft follows. Without it, the job is from version 1."""
+VERSION: Final = 2
+"""From version 2, it is an error to train parameters outside the model. Before, it is a warning."""
+WORKING_FILES_SETTING: Final = "working_files"
+"""The key in a job's `config` for those of the script's own files that also appear in its working directory."""
+
+
+def uncompiled(name: str) -> str:
+    """A tensor's name without the wrappers that `torch.compile` adds."""
+    return ".".join(part for part in name.split(".") if part != "_orig_mod")
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,10 +11,13 @@ from typing import Any, Final
 
 import torch
 
+from node.learning.script.batching import RoundBatches, batches, checked_steps
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.strays import Local
+from node.learning.script.tensors import Exclusion
 from node.learning.script.versions import require_supported
 
 _PACKAGES: Final = [
@@ -30,15 +33,25 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         trainer = Trainer(max_epochs=10, callbacks=[lepton.LightningCallback()])
 
     Args:
-        exclude: Patterns for the tensors that stay at this member, as in `rounds`.
+        steps_per_round: The number of optimizer steps in each of the trainer's epochs, and so in a round. They continue
+            through the data, as with `batches`. By default, an epoch is a pass over the data.
+        exclude: The tensors that stay at this member, as in `rounds`.
+        local: What the script trains outside its module on purpose, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the validation data set. With 0, global models are not evaluated.
     """
 
     def __init__(
-        self, *, exclude: Sequence[str] = (), examples: int | None = None, validation_examples: int | None = None
+        self,
+        *,
+        steps_per_round: int | None = None,
+        exclude: Sequence[Exclusion] = (),
+        local: Local = (),
+        examples: int | None = None,
+        validation_examples: int | None = None,
     ) -> None:
-        self._exclude = exclude
+        self._steps = None if steps_per_round is None else checked_steps(steps_per_round)
+        self._exclude, self._local = exclude, local
         self._examples = examples
         self._validation_examples = validation_examples
         self._script_epochs: int | None = None
@@ -59,6 +72,11 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             # Callbacks run before the module's own hooks, which may change its weights, and before plateau schedulers.
             loop.on_run_start = partial(self._after, loop.on_run_start, self._begin, trainer)
             loop.on_advance_end = partial(self._after, loop.on_advance_end, self._end_round, trainer)
+            loop.on_run_end = partial(self._end_training, loop.on_run_end, trainer)
+            if self._steps is not None:
+                _check_steps(trainer)
+                source = loop._data_source
+                source.dataloader = partial(_in_rounds, source.dataloader, trainer, self._steps)
         if trainer.max_steps == -1:
             loop.max_epochs = total_rounds(self._script_epochs)
 
@@ -90,10 +108,34 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         if self in trainer.callbacks:
             action(trainer)
 
+    def _end_training(self, original: Callable[[], None], trainer: Any) -> None:
+        """Keep the global model through the `on_train_end` hooks, where weight averaging puts in a local one."""
+        if self._stepper is None or not self._stepper.is_finished:
+            original()
+            return
+        module = trainer.lightning_module
+        for callback in trainer.callbacks:
+            # Its average also replaces the weights in later checkpoints and validation runs.
+            if _is_a(callback, "WeightAveraging") and getattr(callback, "_average_model", None) is not None:
+                callback._average_model.module.load_state_dict(module.state_dict())
+                note(f"{type(callback).__name__} has only a local average, so training ends with the global model.")
+        final = {name: value.to("cpu", copy=True) for name, value in _trained(module).items()}
+        original()
+        tensors = _trained(module)
+        # Other names or shapes are a conversion, such as the end of pruning.
+        is_same = tensors.keys() == final.keys() and all(tensors[name].shape == final[name].shape for name in final)
+        if is_same and not all(_is_equal(tensors[name], value) for name, value in final.items()):
+            for name, value in final.items():
+                tensors[name].copy_(value)
+            note("Restored the global model, which an `on_train_end` hook changed. Change it after `fit` instead.")
+
     def _begin(self, trainer: Any) -> None:
         check_optimizers(trainer.optimizers)
         if math.isinf(trainer.num_training_batches):
-            raise ScriptError("A data set without a length has no fixed epoch. Set an integer `limit_train_batches`.")
+            raise ScriptError(
+                "A data set without a length has no fixed epoch. Pass `steps_per_round=` to LightningCallback, "
+                "or set an integer `limit_train_batches`."
+            )
         if not self._is_resumed:
             self._origin = _snapshot(trainer)
         loop = trainer.fit_loop
@@ -108,6 +150,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             validation_examples=validation_examples,
             default=self._default_rounds(trainer),
             exclude=self._exclude,
+            local=self._local,
         )
         self._stepper = RoundStepper(generator, is_resumed=self._is_resumed)
         self._advance(self._stepper, trainer)
@@ -177,6 +220,35 @@ def _check(trainer: Any, module: Any) -> None:
         raise ScriptError("StochasticWeightAveraging adds epochs and replaces the model with a local one. Remove it.")
 
 
+def _check_steps(trainer: Any) -> None:
+    limit = trainer.limit_train_batches
+    if (limit != 1.0 or isinstance(limit, int)) and not trainer.fast_dev_run:
+        raise ScriptError("`limit_train_batches` and `steps_per_round` both set the length of a round. Remove one.")
+    if any(_is_a(callback, "GradientAccumulationScheduler") for callback in trainer.callbacks):
+        raise ScriptError("`steps_per_round` needs a fixed `accumulate_grad_batches`. Remove its scheduler.")
+
+
+def _in_rounds(original: Callable[[], Any], trainer: Any, steps: int) -> Any:
+    """The training loaders, with epochs of `steps` optimizer steps."""
+    package = next(package for package in _PACKAGES if isinstance(trainer, package.Trainer))
+    loaders, count = original(), steps * trainer.accumulate_grad_batches
+    if not _is_a(loaders, "CombinedLoader"):
+        loaders = package.utilities.CombinedLoader(loaders, "max_size_cycle")
+    loaders.flattened = [batches(loader, steps_per_round=count) for loader in loaders.flattened]
+    return loaders
+
+
+def _trained(module: Any) -> dict[str, torch.Tensor]:
+    """The module's trainable parameters and floating-point buffers."""
+    tensors = [(name, value) for name, value in module.named_parameters() if value.requires_grad]
+    tensors += [(name, value) for name, value in module.named_buffers() if value.is_floating_point()]
+    return {name: value.detach() for name, value in tensors if value.layout == torch.strided}
+
+
+def _is_equal(value: torch.Tensor, other: torch.Tensor) -> bool:
+    return torch.allclose(value.to(other), other, rtol=0, atol=0, equal_nan=True)
+
+
 def _evaluate(trainer: Any) -> dict[str, float]:
     """Run the validation loop, unseen by callbacks, loggers and schedulers, and return what the module logs."""
     connector, loop = trainer._logger_connector, trainer.fit_loop.epoch_loop.val_loop
@@ -238,11 +310,11 @@ def _set_epoch(trainer: Any, epoch: int) -> None:
 
 def _stepping_batches(trainer: Any, epoch: int) -> list[int]:
     """The numbers, from 1, of the batches after which the optimizer steps."""
-    accumulated, batches = trainer.accumulate_grad_batches, trainer.num_training_batches
+    accumulated, count = trainer.accumulate_grad_batches, trainer.num_training_batches
     for callback in trainer.callbacks:
         if _is_a(callback, "GradientAccumulationScheduler"):
             accumulated = callback.get_accumulate_grad_batches(epoch)
-    return [*range(accumulated, batches, accumulated), batches]
+    return [*range(accumulated, count, accumulated), count]
 
 
 def _snapshot(trainer: Any) -> ScheduleSnapshot:
@@ -251,15 +323,17 @@ def _snapshot(trainer: Any) -> ScheduleSnapshot:
 
 def _count(combined: Any, limits: list[float], argument: str) -> Iterator[int]:
     """The number of examples that each loader provides in an epoch of at most `limits` batches."""
-    for loader, batches in zip(combined.flattened, limits, strict=True):
+    for given, given_limit in zip(combined.flattened, limits, strict=True):
+        # Rounds of a fixed length get through all of the data.
+        loader, limit = (given.loader, math.inf) if isinstance(given, RoundBatches) else (given, given_limit)
         dataset, batch_sampler = getattr(loader, "dataset", None), getattr(loader, "batch_sampler", None)
         batch_size = getattr(batch_sampler, "batch_size", None)
-        if not isinstance(dataset, Sized) or (batch_size is None and batches < len(loader)):
+        if not isinstance(dataset, Sized) or (batch_size is None and limit < len(loader)):
             raise unknown_count(argument, "LightningCallback")
         # Scripts also split their data with samplers.
         sampler = getattr(batch_sampler, "sampler", None)
         count = min(len(dataset), len(sampler)) if isinstance(sampler, Sized) else len(dataset)
-        yield count if batch_size is None else int(min(count, batches * batch_size))
+        yield count if batch_size is None else int(min(count, limit * batch_size))
 
 
 def _is_a(value: object, class_name: str) -> bool:

@@ -11,10 +11,12 @@ from typing import Any, Final, Self
 import torch
 from torch import nn
 
+from node.learning.script.batching import begin_round
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.session import Session
-from node.learning.script.tensors import ModelTensors
+from node.learning.script.strays import Local, StrayParameters
+from node.learning.script.tensors import Exclusion, ModelTensors
 from node.ml.metrics import METRICS_MAX, format_metric
 from node.ml.selection import METRIC_NAME
 
@@ -48,7 +50,8 @@ def rounds(
     evaluate: Callable[[], Mapping[str, Any]] | None = None,
     validation_examples: int = 0,
     default: int = 1,
-    exclude: Sequence[str] = (),
+    exclude: Exclusion | Sequence[Exclusion] = (),
+    local: Local = (),
     start: int = 0,
 ) -> Generator[Round, None, None]:
     """Yield once for each of the job's rounds, in which the script trains `model` on this member's data.
@@ -62,11 +65,15 @@ def rounds(
         evaluate: Returns a dict of validation metrics. Modes and random state are restored afterwards.
         validation_examples: The number of examples that `evaluate` uses. A metric is published only with at least 50.
         default: The number of rounds outside Lepton, and in a drafted job.
-        exclude: Patterns such as `"head.*"` for the names of tensors that stay at this member.
+        exclude: The model's tensors that stay at this member: patterns for their names such as `"head.*"`, types of
+            module such as `nn.BatchNorm2d`, or modules.
+        local: The modules and tensors outside `model` that the script trains on purpose, such as a personal model.
+            They are neither averaged nor kept across restarts. True allows any.
         start: The first round's value as an integer. Use 1 in place of `range(1, epochs + 1)`.
 
     Raises:
-        ScriptError: An argument is invalid, or training changed the model's set of tensors.
+        ScriptError: An argument is invalid, training changed the model's set of tensors, or in a job, an optimizer
+            trained parameters that are neither in `model` nor in `local`.
     """
     if evaluate is not None and not callable(evaluate):
         raise ScriptError("`evaluate` must be a function without arguments, such as lambda: validate(model, loader).")
@@ -75,7 +82,8 @@ def rounds(
         "validation_examples": _count("validation_examples", validation_examples, 0),
         "default": _count("default", default, 1),
     }
-    tensors = ModelTensors(model, [exclude] if isinstance(exclude, str) else exclude)
+    tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
+    strays = StrayParameters(model, local)
     # Otherwise `torch.load` would reject a checkpoint that holds a `Round`.
     torch.serialization.add_safe_globals([int])
 
@@ -91,11 +99,13 @@ def rounds(
     if not in_job():
         for number in range(1, default + 1):
             measure()
+            begin_round(number, is_first=number == 1)
             yield Round(number, default, start)
         measure()
         return
-    session = Session(tensors, measure)
-    for number, total in session.rounds({**counts, "evaluates": evaluate is not None}):
+    session = Session(tensors, measure, strays)
+    for index, (number, total) in enumerate(session.rounds({**counts, "evaluates": evaluate is not None})):
+        begin_round(number, is_first=index == 0)
         current = Round(number, total, start)
         yield current
         session.loss = None if current.loss is None else _number("The round's `loss`", current.loss)

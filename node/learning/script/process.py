@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import IO, Any, BinaryIO, Final, NoReturn, Protocol, cast
 
 import psutil
@@ -68,7 +68,8 @@ class ScriptProcess:
     ) -> None:
         """Run the script up to its loop."""
         arguments = [argument.replace(DATA_PLACEHOLDER, data) for argument in arguments]
-        environment = {**environment, **OFFLINE_ENVIRONMENT, DATA_VARIABLE: data}
+        # Hydra would turn an exception into an exit status, and so hide its cause.
+        environment = {**environment, **OFFLINE_ENVIRONMENT, "HYDRA_FULL_ERROR": "1", DATA_VARIABLE: data}
         self._process = starters[-1]([str(script), *arguments], environment, cwd)
         self._requests, self._replies = cast(BinaryIO, self._process.stdin), cast(BinaryIO, self._process.stdout)
         advice = "Replace its loop over epochs with: for epoch in lepton.rounds(model, examples=...)"
@@ -149,8 +150,11 @@ def _ending(status: int) -> str:
 
 
 def link_files(files: Mapping[str, str], folder: Path) -> None:
-    """Make a job's extra files appear in a folder, where a script's relative paths find them."""
+    """Make files appear in a folder under these relative paths, where a script's relative paths find them."""
     for name, path in files.items():
-        if "/" not in name and ((folder / name).is_symlink() or not (folder / name).exists()):
+        # A linked folder already has its files.
+        is_inside = any(str(parent) in files for parent in PurePosixPath(name).parents)
+        if not is_inside and ((folder / name).is_symlink() or not (folder / name).exists()):
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).unlink(missing_ok=True)
             os.symlink(path, folder / name)

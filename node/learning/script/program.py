@@ -16,7 +16,14 @@ from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script.environment import ScriptError
-from node.learning.script.layout import LAYOUT_FILE, SCRIPT_FOLDER, Layout
+from node.learning.script.layout import (
+    LAYOUT_FILE,
+    SCRIPT_FOLDER,
+    VERSION_SETTING,
+    WORKING_FILES_SETTING,
+    Layout,
+    uncompiled,
+)
 from node.learning.script.process import ScriptProcess, link_files
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
@@ -63,8 +70,8 @@ class ScriptProgram:
         if config["script"] not in [file.name for file in self._folder.glob("*.py") if not file.is_symlink()]:
             raise ScriptError(f"The setting `script` must name a Python file in the program's {SCRIPT_FOLDER}/.")
         files = {name: file for name, file in config["files"].items() if name != config["initial_arrays"]}
-        for folder in (self._folder, Path.cwd()):
-            link_files(files, folder)
+        link_files(self._working_files(config.get(WORKING_FILES_SETTING, ())) | files, Path.cwd())
+        link_files(files, self._folder)
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
         if os.environ.get(DEVICE_VARIABLE) == "cpu":
             environment["CUDA_VISIBLE_DEVICES"] = ""
@@ -83,6 +90,7 @@ class ScriptProgram:
             "round": config["round"],
             "first_round": site.first_round,
             "pools_statistics": os.environ.get(PARTITION_VARIABLE, "0/1") != "0/1",
+            "allows_strays": VERSION_SETTING not in config,
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
@@ -116,7 +124,7 @@ class ScriptProgram:
             return None
         tensors |= {name: value.to(getattr(torch, layout.dtype_of(name))) for name, value in model.state_dict().items()}
         tensors |= {alias: tensors[name].clone() for alias, name in layout.aliases.items() if name in tensors}
-        return safetensors.torch.save(tensors, {"format": "pt"})
+        return safetensors.torch.save({uncompiled(name): value for name, value in tensors.items()}, {"format": "pt"})
 
     def loss(self, model: StandIn, batch: Any) -> NoReturn:
         """Lepton calls this if the job selects its best model by a loss that `evaluate` did not return."""
@@ -131,6 +139,12 @@ class ScriptProgram:
             "A training script cannot predict. Export the state dict, and load it into your model: "
             "lepton model export JOB --out model.pt"
         )
+
+    def _working_files(self, names: Any) -> dict[str, str]:
+        own = {path.relative_to(self._folder).as_posix(): str(path) for path in self._folder.rglob("*")}
+        if not isinstance(names, list | tuple) or not all(isinstance(name, str) and name in own for name in names):
+            raise ScriptError(f"`{WORKING_FILES_SETTING}` must be a list of files in the program's {SCRIPT_FOLDER}/.")
+        return {name: own[name] for name in names}
 
     def _process(self) -> ScriptProcess:
         """The running script. It is started again if it has failed."""

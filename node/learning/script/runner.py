@@ -4,15 +4,18 @@ import os
 import runpy
 import sys
 import traceback
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
 from node.learning.program.seeding import seed_everything
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
-from node.learning.script.session import Channel, channels
+from node.learning.script.session import Channel, channels, read_files
 from node.programs.dataset_cache import temporary_dataset_cache
 from node.programs.serving import connect, exceeded_limit_mib
+
+READ_FILES_MAX: Final = 100_000
 
 _network_use: set[str] = set()
 
@@ -24,7 +27,7 @@ def main() -> None:
     requests, reply = connect(waiting_max=1)
     channels.append(Channel(requests, reply, os.getpid()))
     sys.path.insert(0, str(folder))
-    sys.addaudithook(_note_network_use)
+    sys.addaudithook(_audit)
     # A random split, or a frozen random layer, must be the same after a restart and in a later job.
     seed_everything(0)
     try:
@@ -37,9 +40,14 @@ def main() -> None:
         os._exit(1)
 
 
-def _note_network_use(event: str, _arguments: Any) -> None:
+def _audit(event: str, arguments: Any) -> None:
     if event in NETWORK_EVENTS:
         _network_use.add(event)
+    elif event == "open" and len(read_files) < READ_FILES_MAX:
+        path, _, flags = arguments
+        if not isinstance(path, int) and flags & os.O_ACCMODE == os.O_RDONLY:
+            with suppress(OSError):
+                read_files.add(os.path.abspath(os.fsdecode(path)))
 
 
 def _reason(error: Exception, folder: Path) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
+from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
 from node.programs.serving import Answer, Request
 
@@ -25,19 +26,24 @@ class Channel:
 
 channels: list[Channel] = []
 """`runner` adds the only one."""
+read_files: set[str] = set()
+"""The files that the script has opened for reading, for its draft. `runner` adds them."""
 
 
 class Session:
     """The script's only loop over rounds."""
 
-    def __init__(self, tensors: ModelTensors, measure: Callable[[bool], dict[str, float]]) -> None:
+    def __init__(
+        self, tensors: ModelTensors, measure: Callable[[bool], dict[str, float]], strays: StrayParameters
+    ) -> None:
         """`measure` evaluates the model, given whether to use secret seeds."""
         if not channels or channels[0].process_id != os.getpid():
             raise ScriptError("Call lepton.rounds in the script's own process, not in one that it starts.")
         if channels[0].is_used:
             raise ScriptError("The script calls lepton.rounds twice. A job has one loop, so make two jobs of it.")
         self._channel, channels[0].is_used = channels[0], True
-        self._tensors, self._measure = tensors, measure
+        self._tensors, self._measure, self._strays = tensors, measure, strays
+        self._has_warned = False
         self._loaded: list[bytes] | None = None
         """The state that the model holds. None after training."""
         self._metrics: dict[str, float] | None = None
@@ -59,12 +65,15 @@ class Session:
                     ]
                     files = "\n".join(file for file in modules if isinstance(file, str))
                     reply({"kind": "done"}, [self._tensors.averaged(), os.fsencode(files)])
+                case "read-files":
+                    reply({"kind": "done"}, [os.fsencode("\0".join(read_files.copy()))])
                 case "evaluate":
                     reply({"kind": "done", "metrics": list(self._evaluate(request, parts).items())}, [])
                 case "train":
                     self._evaluate(request, parts)
                     self._begin(request["round"], request["secret_seeds"], request["first_round"])
-                    yield request["round"], total_rounds(request["round"])
+                    with self._strays.watching():
+                        yield request["round"], total_rounds(request["round"])
                     self._end(request)
                 case "state-dict":
                     self._tensors.load(*parts)
@@ -101,6 +110,11 @@ class Session:
             seed_secretly()
 
     def _end(self, request: Mapping[str, Any]) -> None:
+        if not self._has_warned and (problem := self._strays.problem()) is not None:
+            if not request.get("allows_strays"):
+                raise ScriptError(problem)
+            self._has_warned = True
+            _log(f"warning: {problem}")
         trained = self._tensors.averaged(pools_statistics=request["pools_statistics"])
         self._own_result = None if request["pools_statistics"] else trained
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None

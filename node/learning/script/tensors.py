@@ -17,11 +17,13 @@ from node.learning.program.loader import bytes_of, format_names, instance_varian
 from node.learning.program.modes import merged_in_forward
 from node.learning.script.environment import ScriptError
 from node.learning.script.isolation import kept_modes
-from node.learning.script.layout import Layout
+from node.learning.script.layout import Layout, uncompiled
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.state_file import encode_state
 
 Tensors = Mapping[str, torch.Tensor]
+Exclusion = str | type[nn.Module] | nn.Module
+"""A pattern for the names of tensors, a type of module, or one of the model's modules."""
 
 _STEP_MAX: Final = 2.0**-19
 """The quantization step of updates in the default range of ±4."""
@@ -30,7 +32,7 @@ _STEP_MAX: Final = 2.0**-19
 class ModelTensors:
     """Divides a model's tensors into averaged, local and frozen ones. Methods raise `ScriptError`."""
 
-    def __init__(self, model: nn.Module, exclude: Sequence[str]) -> None:
+    def __init__(self, model: nn.Module, exclude: Sequence[Exclusion]) -> None:
         if not isinstance(model, nn.Module):
             raise ScriptError(f"lepton.rounds needs a torch.nn.Module, got {type(model).__name__}.")
         self.model = model
@@ -39,7 +41,8 @@ class ModelTensors:
         first: dict[int, str] = {}
         names = {name: first.setdefault(id(value), name) for name, value in tensors.items()}
         self._aliases = {name: original for name, original in names.items() if name != original}
-        self._excluded = list(dict.fromkeys(names[name] for name in _matching(names, exclude)))
+        matches = {name for entry in exclude for name in _matching(model, list(names), entry)}
+        self._excluded = list(dict.fromkeys(names[name] for name in names if name in matches))
         self._parameters, self._buffers, self._unaveraged, self._frozen = (list[str]() for _ in range(4))
         for name in (name for name in first.values() if name not in self._excluded):
             value = tensors[name]
@@ -132,7 +135,7 @@ class ModelTensors:
         """Return the model's own state dict, in safetensors format."""
         state, omitted = self.model.state_dict(), () if with_excluded else self._excluded
         return encode_state(
-            {name: value for name, value in state.items() if self._aliases.get(name, name) not in omitted}
+            {uncompiled(name): value for name, value in state.items() if self._aliases.get(name, name) not in omitted}
         )
 
     def _named(self) -> dict[str, torch.Tensor]:
@@ -199,15 +202,30 @@ def _require_supported(tensors: Tensors) -> None:
         )
 
 
-def _matching(names: Iterable[str], patterns: Sequence[str]) -> list[str]:
-    names = list(names)
-    for pattern in patterns:
-        if not any(fnmatchcase(name, pattern) for name in names):
-            raise ScriptError(
-                f"The pattern {pattern!r} in `exclude` matches no tensor. The model's names end with "
-                f'{format_names(names[-3:])}. To exclude a layer, write its name followed by ".*".'
-            )
-    return [name for name in names if any(fnmatchcase(name, pattern) for pattern in patterns)]
+def _matching(model: nn.Module, names: Sequence[str], entry: Exclusion) -> list[str]:
+    if isinstance(entry, str):
+        # A pattern that fits the compiled names keeps its meaning in running jobs.
+        for spelling in (str, uncompiled):
+            if matches := [name for name in names if fnmatchcase(spelling(name), entry)]:
+                return matches
+        raise ScriptError(
+            f"The pattern {entry!r} in `exclude` matches no tensor. The model's names end with "
+            f'{format_names(names[-3:])}. To exclude a layer, write its name followed by ".*".'
+        )
+    if not isinstance(entry, nn.Module) and not (isinstance(entry, type) and issubclass(entry, nn.Module)):
+        raise ScriptError(
+            f'`exclude` takes patterns such as "head.*", types such as nn.BatchNorm2d, and modules, got {entry!r:.80}.'
+        )
+    layers = model.named_modules(remove_duplicate=False)
+    paths = [path for path, one in layers if (isinstance(one, entry) if isinstance(entry, type) else one is entry)]
+    prefixes = tuple(f"{path}." if path else "" for path in paths)
+    if matches := [name for name in names if name.startswith(prefixes)]:
+        return matches
+    kinds = sorted({type(layer).__name__ for layer in model.modules() if layer._parameters or layer._buffers})
+    raise ScriptError(
+        f"The {(entry if isinstance(entry, type) else type(entry)).__name__} in `exclude` matches no tensor. The "
+        f"model's layers with tensors are {format_names(kinds)}."
+    )
 
 
 def _dense(value: torch.Tensor) -> torch.Tensor:

@@ -8,10 +8,13 @@ from typing import Any, Final
 
 import transformers
 
+from node.learning.script.batching import checked_steps
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.strays import Local
+from node.learning.script.tensors import Exclusion
 from node.learning.script.versions import require_supported
 
 _TIMINGS: Final = ("runtime", "samples_per_second", "steps_per_second", "model_preparation_time")
@@ -26,7 +29,8 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
     Args:
         trainer: The trainer, whose `evaluate` scores the global models.
         steps_per_round: The number of optimizer steps in a round. By default, a round is an epoch.
-        exclude: Patterns for the tensors that stay at this member, as in `rounds`.
+        exclude: The tensors that stay at this member, as in `rounds`.
+        local: What the script trains outside its model on purpose, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the evaluation data set. With 0, global models are not evaluated.
     """
@@ -36,18 +40,17 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         trainer: Any,
         *,
         steps_per_round: int | None = None,
-        exclude: Sequence[str] = (),
+        exclude: Sequence[Exclusion] = (),
+        local: Local = (),
         examples: int | None = None,
         validation_examples: int | None = None,
     ) -> None:
-        if steps_per_round is not None and (not isinstance(steps_per_round, int) or steps_per_round < 1):
-            raise ScriptError(f"`steps_per_round` must be a positive integer, not {steps_per_round!r}.")
         self._trainer = trainer
-        self._exclude = exclude
+        self._exclude, self._local = exclude, local
         self._examples = examples
         self._validation_examples = validation_examples
         self._is_by_epoch = steps_per_round is None
-        self._round_steps = steps_per_round or 0
+        self._round_steps = 0 if steps_per_round is None else checked_steps(steps_per_round)
         self._epoch_steps = 0
         self._default_rounds = 0
         self._steps_done = 0
@@ -84,6 +87,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
             validation_examples=validation_examples,
             default=self._default_rounds,
             exclude=self._exclude,
+            local=self._local,
         )
         self._stepper = RoundStepper(generator, is_resumed=state.global_step > 0)
         self._advance(self._stepper, control)

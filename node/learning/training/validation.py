@@ -40,8 +40,10 @@ def evaluate_network(
     With `secret_seeds`, nobody can replay the noise that a program's `evaluate` adds to its metrics.
     """
     recipe = preprocessing.recipe
-    network, batches = _prepare(preprocessing, parameters, rows)
     selected = recipe.selected_metric
+    if recipe.label is None and not rows.count:
+        return Evaluation(None, None, 0, None), None
+    network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
         outputs = None if recipe.label is None else _labelled_outputs(preprocessing, network, batches, rows.labels)
         evaluation = Evaluation(None, None, rows.count, None) if outputs is None else outputs.evaluate(recipe)

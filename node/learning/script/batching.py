@@ -1,0 +1,145 @@
+"""`lepton.batches`: a fixed number of batches in each round, which continue through the data."""
+
+import operator
+import weakref
+from collections.abc import Iterable, Iterator, Sized
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final, Generic, TypeVar
+
+from torch.utils.data import IterableDataset
+
+from node.learning.script.environment import ScriptError
+
+LOADERS_MAX: Final = 64
+"""How many loaders keep their position. The least recently used one starts again as after a restart."""
+_END: Final = object()
+
+T = TypeVar("T")
+
+
+class _Cursor:
+    """A position in a loader's endless sequence of epochs."""
+
+    def __init__(self, loader: Iterable[Any], position: int) -> None:
+        self.owner: object = None
+        """The loader, if it cannot be weakly referenced. Otherwise another object could get its id."""
+        self._epoch, self._to_skip, self._read = 0, position, 0
+        self._iterator: Iterator[Any] | None = None
+        # The length of a stream is only an estimate.
+        if isinstance(loader, Sized) and not isinstance(getattr(loader, "dataset", loader), IterableDataset):
+            with suppress(TypeError, NotImplementedError, ZeroDivisionError):
+                self._epoch, self._to_skip = divmod(position, len(loader))
+
+    def next(self, loader: Iterable[Any]) -> Any:
+        while True:
+            if self._iterator is None:
+                _set_epoch(loader, self._epoch)
+                self._iterator, self._read = iter(loader), 0
+            if (batch := next(self._iterator, _END)) is _END:
+                self._end_epoch()
+                continue
+            self._read += 1
+            if not self._to_skip:
+                return batch
+            self._to_skip -= 1
+
+    def _end_epoch(self) -> None:
+        if not self._read:
+            raise ScriptError(
+                f"The loader given to lepton.batches has no batches in epoch {self._epoch}. Pass one that can be "
+                "iterated again, such as a DataLoader, or an endless generator. With drop_last=True, it needs at "
+                "least one full batch."
+            )
+        skipped, self._to_skip = divmod(self._to_skip, self._read)
+        self._epoch, self._iterator = self._epoch + 1 + skipped, None
+
+
+@dataclass(slots=True)
+class _Progress:
+    rounds_before: int = 0
+    cursors: dict[int, _Cursor] = field(default_factory=dict)
+    """By the loader's id."""
+
+
+_progress: Final = _Progress()
+
+
+class RoundBatches(Generic[T]):
+    """The result of `batches`. Each iteration over it yields the loader's next `len(self)` batches."""
+
+    def __init__(self, loader: Iterable[T], steps: int) -> None:
+        self.loader, self._steps = loader, steps
+
+    def __len__(self) -> int:
+        return self._steps
+
+    def __iter__(self) -> Iterator[T]:
+        cursor = _cursor_of(self.loader, _progress.rounds_before * self._steps)
+        for _ in range(self._steps):
+            yield cursor.next(self.loader)
+
+    def __getattr__(self, name: str) -> Any:
+        """Scripts read the loader's attributes, such as `dataset` and `batch_size`."""
+        if name.startswith("_") or name == "loader":
+            raise AttributeError(name)
+        return getattr(self.loader, name)
+
+
+def batches(loader: Iterable[T], *, steps_per_round: int) -> RoundBatches[T]:
+    """Return the next `steps_per_round` batches of `loader`, continuing where the previous round stopped.
+
+        for epoch in lepton.rounds(model, examples=len(dataset)):
+            for inputs, targets in lepton.batches(loader, steps_per_round=100):
+
+    When the loader ends, it starts again, after `set_epoch` is called on its sampler or data set if they have one.
+    After a restart, it reads up to the position that an uninterrupted run has in that round.
+
+    Args:
+        loader: A `DataLoader` or another iterable. Create it once, before the loop.
+        steps_per_round: The number of batches. With gradient accumulation, multiply the optimizer steps by its factor.
+
+    Raises:
+        ScriptError: An argument is invalid, or the loader is empty or exhausted.
+    """
+    if not isinstance(loader, Iterable) and not hasattr(loader, "__getitem__"):
+        raise ScriptError(f"lepton.batches needs an iterable, such as a DataLoader, got {type(loader).__name__}.")
+    return RoundBatches(loader.loader if isinstance(loader, RoundBatches) else loader, checked_steps(steps_per_round))
+
+
+def checked_steps(steps_per_round: Any) -> int:
+    """Raise `ScriptError` unless the value is a positive integer."""
+    with suppress(TypeError):
+        if not isinstance(steps_per_round, bool) and (steps := operator.index(steps_per_round)) > 0:
+            return steps
+    raise ScriptError(f"`steps_per_round` must be a positive integer, not {steps_per_round!r:.80}.")
+
+
+def begin_round(number: int, *, is_first: bool) -> None:
+    """Note the round, from 1. Batches that were read before the loop's first round don't count."""
+    if is_first:
+        _progress.cursors.clear()
+    _progress.rounds_before = number - 1
+
+
+def _cursor_of(loader: Iterable[Any], position: int) -> _Cursor:
+    cursors = _progress.cursors
+    if (cursor := cursors.pop(id(loader), None)) is None:
+        cursor = _Cursor(loader, position)
+        try:
+            weakref.finalize(loader, cursors.pop, id(loader), None)
+        except TypeError:
+            cursor.owner = loader
+    cursors[id(loader)] = cursor
+    if len(cursors) > LOADERS_MAX:
+        del cursors[next(iter(cursors))]
+    return cursor
+
+
+def _set_epoch(loader: Iterable[Any], epoch: int) -> None:
+    batch_sampler = getattr(loader, "batch_sampler", None)
+    sampler, inner = (getattr(owner, "sampler", None) for owner in (loader, batch_sampler))
+    owners = (loader, getattr(loader, "dataset", None), sampler, batch_sampler, inner)
+    for owner in {id(owner): owner for owner in owners}.values():
+        if callable(set_epoch := getattr(owner, "set_epoch", None)):
+            set_epoch(epoch)
