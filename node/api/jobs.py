@@ -18,7 +18,6 @@ from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.jobs.options import options_from_json
 from node.app.tasks.allowlist import local_learner
 from node.authoring.files.jobfile import JobFile, JobProposal, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
@@ -300,17 +299,14 @@ class Jobs:
         """
         # Imported lazily: loads the training engine.
         from node.app.folder.audit_facts import call_ref
-        from node.app.jobs.continuation import continued, participants_after
+        from node.app.jobs.continuation import continued, continued_options, participants_after
 
         previous = await self.get(job)
         orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
         await self._session.require_members(orgs)
         folder, say = Folder(self._session.folder), self._session.say
         terms = await run_in_thread(lambda: continued({**previous, "participants": orgs}, folder, rounds, say))
-        options = options_from_json(previous)
-        if (options.start_with or 0) >= len(orgs):
-            # With no more participants than an early start needs, the new job needs them all.
-            options = replace(options, start_with=None)
+        options = await run_in_thread(lambda: continued_options({**previous, "participants": orgs}, folder, say))
         protocol = (await self._session.client.status())["protocol"]
         call = JobProposal(terms, options).call(protocol)
         await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])

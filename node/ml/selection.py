@@ -10,6 +10,7 @@ rounds its score to the metric's default grid, and the steps reveal nothing beyo
 
 import math
 import re
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -81,6 +82,22 @@ class Selection:
         offset = min(LOG_STEPS[-1], max(LOG_STEPS[0], steps)) - _LOG_ZERO
         magnitude = _MAGNITUDE_MIN * _RATIO ** abs(offset)
         return math.copysign(magnitude, offset if self.maximize else -offset) if offset else 0.0
+
+
+def exact_values(steps: Collection[int]) -> dict[int, int]:
+    """An integer for each of these steps of one scale, in proportion to its value but with higher always better.
+
+    On a bounded scale, they also share an offset.
+    """
+    if not any(one in LOG_STEPS for one in steps):
+        return {one: one for one in steps}
+    offsets = {one: max(LOG_STEPS[0], one) - _LOG_ZERO for one in steps}
+    least, most = min(map(abs, offsets.values())), max(map(abs, offsets.values()))
+    # `_RATIO` is 51/50.
+    return {
+        one: ((offset > 0) - (offset < 0)) * 51 ** (abs(offset) - least) * 50 ** (most - abs(offset))
+        for one, offset in offsets.items()
+    }
 
 
 def selection_of(recipe: Any) -> Selection:

@@ -185,6 +185,16 @@ class Aggregation(TypedDict):
     momentum: float
 
 
+class ServerOptimizer(TypedDict):
+    """The optimizer that turns each round's average change into the model's step."""
+
+    name: str
+    settings: dict[str, float | bool]
+    """Its hyperparameters, under their names in a job file."""
+    start: str | None
+    """The SHA-256 of the state with which it continues an earlier job."""
+
+
 class Privacy(TypedDict):
     """A job's differential privacy guarantee for each row or, with a `privacy_unit`, person."""
 
@@ -224,6 +234,7 @@ class JobOptions(TypedDict):
     start_with: int | None
     """The number of approvals with which the proposer may start the job; None if it needs all."""
     aggregation: Aggregation
+    server_optimizer: ServerOptimizer | None
     privacy_cost: int | None
     """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
     privacy_unit: str | None

@@ -23,6 +23,7 @@ from node.engine.training.files import read_losses, read_metrics
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.training.scores import published_score
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation
 
 PLOTTED_ROUNDS_MAX = 1_000
@@ -120,11 +121,11 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
     published: dict[str, dict[int, float]] = {org: {} for org in job.terms.participants}
     mean = {}
     for number, record in records.items():
-        values = {report.org: selection.value_of(report.steps) for report in (record.reported if record else ())}
-        for org, value in values.items():
-            published[org][number] = value
-        if total := sum(rows[org] for org in values):
-            mean[number] = sum(value * rows[org] for org, value in values.items()) / total
+        steps = {report.org: report.steps for report in (record.reported if record else ())}
+        for org, one in steps.items():
+            published[org][number] = selection.value_of(one)
+        if (score := published_score(steps, rows, job.aggregation.max_byzantine, selection)) is not None:
+            mean[number] = score
     evaluations, losses = _evaluations(folder, job), read_losses(folder.models, job.id)
     return Metrics(
         stride,

@@ -44,6 +44,7 @@ from node.ledger.contracts.training import (
     job,
     training_round,
 )
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.memory import MemoryState
 from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
@@ -58,8 +59,8 @@ FORGED_STATISTICS = b"rows of the table"
 
 def open_model(file: bytes) -> tuple[bytes, bytes]:
     """The preprocessing and parameters in a model file of `VectorFedAvg`."""
-    end = 8 + int.from_bytes(file[:8], "big")
-    return file[8:end], file[end:]
+    end = 8 + int.from_bytes(file[1:8], "big")
+    return file[8:end], file[end + file[0] :]
 
 
 class VectorFedAvg(FedAvg):
@@ -71,10 +72,12 @@ class VectorFedAvg(FedAvg):
 
     def open(self, file: bytes) -> State:
         preprocessing, parameters = open_model(file)
-        return State(parameters, self._header(preprocessing, parameters), preprocessing)
+        optimizer = Digest(file[8 + len(preprocessing) : len(file) - len(parameters)]) or None
+        return State(parameters, file[: len(file) - len(parameters)], preprocessing, optimizer_digest=optimizer)
 
-    def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
-        return len(preprocessing).to_bytes(8, "big") + preprocessing
+    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None) -> bytes:
+        digest = optimizer or b""
+        return bytes([len(digest)]) + len(preprocessing).to_bytes(7, "big") + preprocessing + digest
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers()
@@ -404,6 +407,7 @@ class TrainingWorld:
         protocol: int = LATEST,
         aggregation: Aggregation | None = None,
         privacy_cost: int | None = None,
+        server_optimizer: OptimizerTerm | None = None,
         **terms: object,
     ) -> None:
         self.orgs = [OrgId(f"m{at}") for at in range(count)]
@@ -419,7 +423,7 @@ class TrainingWorld:
         }
         self.terms = JobTerms(**(chosen | terms))  # type: ignore[arg-type]
         self._aggregation, self._privacy_cost = aggregation or PLAIN, privacy_cost
-        self._protocol = protocol
+        self._protocol, self._optimizer = protocol, server_optimizer
         self.members = {org: WorldMember(self, org, folder / org, length) for org in self.orgs}
         self.blocks: list[Writes] = []
         self._told: dict[bytes, bytes] = {}
@@ -447,7 +451,9 @@ class TrainingWorld:
     async def __aenter__(self) -> "TrainingWorld":
         for member in self.members.values():
             member.start()
-        call = self.proposal(self.terms, self._aggregation, privacy_cost=self._privacy_cost)
+        call = self.proposal(
+            self.terms, self._aggregation, privacy_cost=self._privacy_cost, server_optimizer=self._optimizer
+        )
         self.id, _ = self.bench.call(self.orgs[0], *call)
         return self
 

@@ -1,4 +1,4 @@
-"""Builds a job that continues a finished one, with its model, feature scaling and learning-rate schedule."""
+"""Builds a job that continues a finished one, with its model, scaling, learning-rate schedule and server optimizer."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -6,18 +6,20 @@ from pathlib import Path
 from typing import Any
 
 from node.app.folder.settings import Folder
+from node.app.jobs.options import options_from_json
 from node.app.jobs.stored_model import require_job_model
 from node.authoring.files.jobfile import JobFileError
 from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
+from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
 from node.engine.training.starts import stage_start
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import open_forest, start_of
+from node.learning.spec.modelfile import open_forest, optimizer_digest, start_of
 from node.learning.spec.recipe import Recipe, Start, canonical_json
 from node.learning.spec.trees import Trees
-from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import right_direction
@@ -69,6 +71,26 @@ def continued(
         warn(f"The new job starts from the old one's worst model, and will {direction} `{metric.name}`.")
     recipe = recipe.model_copy(update={"start": start, "privacy": privacy, "metric": metric})
     return replace(terms, recipe=canonical_json(recipe.model_dump()))
+
+
+def continued_options(job: Mapping[str, Any], folder: Folder, warn: Callable[[str], None]) -> JobOptions:
+    """The options for `continued`, with the state of the job's server optimizer. Raises `LearnerError`, `OSError`."""
+    options = options_from_json(job)
+    if (options.start_with or 0) >= len(job["participants"]):
+        # With no more participants than an early start needs, the new job needs them all.
+        options = replace(options, start_with=None)
+    model = Path(job["model_path"])
+    if options.server_optimizer is None or (digest := optimizer_digest(model.read_bytes())) is None:
+        return options
+    path = model.with_suffix(OPTIMIZER_SUFFIX)
+    if not path.exists() or file_digest(file := path.read_bytes()) != digest:
+        warn(
+            "The server optimizer starts from zero, because this member does not have its state. To keep it, withdraw "
+            f"the new job, and first run: lepton model restore {job['id'][:16]}"
+        )
+        return options
+    stage_start(folder.models, file)
+    return replace(options, server_optimizer=replace(options.server_optimizer, start=digest))
 
 
 def _with_more_trees(

@@ -1,5 +1,6 @@
 """Converts a job's terms between the ledger and its JSON, which has the names and units of a job file."""
 
+import json
 from collections.abc import Mapping
 from typing import Any, cast
 
@@ -7,6 +8,7 @@ from node.authoring.files.jobfile import FILE_TERMS
 from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
 from node.ledger.contracts.about import about_of, texts_of
 from node.ledger.contracts.training import JobOptions, JobView
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.operator import shapes
 
 
@@ -29,6 +31,12 @@ def terms_as_json(job: JobView) -> _Terms:
 def options_as_json(options: JobOptions) -> shapes.JobOptions:
     """The terms that the proposer chose, and the privacy cost and unit."""
     terms = {name: getattr(options, name) for name in (*FILE_TERMS, "privacy_cost", "privacy_unit")}
+    optimizer = options.server_optimizer
+    terms["server_optimizer"] = optimizer and {
+        "name": optimizer.name,
+        "settings": optimizer.values,
+        "start": optimizer.start and optimizer.start.hex(),
+    }
     return cast(
         shapes.JobOptions,
         terms | {"aggregation": aggregation_as_json(options.aggregation), "about": texts_of(options.about)},
@@ -38,4 +46,6 @@ def options_as_json(options: JobOptions) -> shapes.JobOptions:
 def options_from_json(job: Mapping[str, Any]) -> JobOptions:
     """The terms that the proposer chose. Those that an older daemon doesn't report have their defaults."""
     terms = {name: job[name] for name in FILE_TERMS if name in job}
+    if optimizer := job.get("server_optimizer"):
+        terms["server_optimizer"] = OptimizerTerm(optimizer["name"], json.dumps(optimizer["settings"]))
     return JobOptions(aggregation_from_json(job["aggregation"]), about=about_of(job.get("about", {})), **terms)

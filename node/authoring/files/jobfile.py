@@ -60,6 +60,7 @@ from node.ledger.contracts.training import (
     why_not_aggregation,
     why_not_early_start,
 )
+from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE
 from node.ledger.contracts.training.exact import exact_options
 from node.ledger.contracts.training.exact_types import EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
@@ -176,14 +177,7 @@ class JobFile(StrictModel):
         # A program's recipe is rejected when it is complete, which names the field.
         if self.privacy is not None and not family.runs_program:
             family.require(Feature.PRIVACY, ValueError)
-        for feature, is_used in (
-            (Feature.ROBUST_RULE, table.rule != "fedavg"),
-            (Feature.BITS, table.bits),
-            (Feature.MOMENTUM, table.momentum),
-            (Feature.MAX_UPDATE, table.max_update),
-        ):
-            if is_used:
-                family.require(feature, ValueError, rule=table.conflict)
+        table.require_features(family)
 
     def _check_participants(self, count: int) -> None:
         for setting, value in (("minimum", self.minimum), ("start_with", self.start_with)):
@@ -268,6 +262,7 @@ class JobFile(StrictModel):
             minimum=count if family.is_exact else self.minimum or tables.default_minimum(Aggregation(), count),
             recipe=spec.encoded,
             progress_deadline_ms=self.deadline_ms,
+            weight_cap_permille=tables.WEIGHT_CAPS_PERMILLE[self.aggregation.weighting],
         )
 
     def proposal(self, file: Path, count: int, protocol: int) -> "JobProposal":
@@ -283,7 +278,7 @@ class JobFile(StrictModel):
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
-        given = {name: getattr(self, name) for name in FILE_TERMS}
+        given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
         options = JobOptions(aggregation, privacy_cost=cost, about=self.about.terms, **given)
         refusal = why_not_aggregation(
             aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
@@ -357,6 +352,8 @@ class JobProposal:
             raise JobFileError(problem)
         if self.options.about is not None and protocol < ABOUT_SINCE:
             raise JobFileError(TOO_NEW)
+        if self.options.server_optimizer is not None and protocol < SERVER_OPTIMIZER_SINCE:
+            raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"

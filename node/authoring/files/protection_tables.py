@@ -11,9 +11,12 @@ from typing import Any, Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
 
+from node.learning.spec.families import Family, Feature
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.recipe import PrivacySettings
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
+from node.ledger.contracts.training.aggregation import OptimizerTerm
+from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.operator import shapes
 
@@ -23,7 +26,12 @@ MAX_UPDATE: Final = 4.0
 """The default for `max_update`."""
 UPGRADE: Final = "needs protocol version 2; to adopt it, run: lepton network upgrade"
 
+WEIGHT_CAPS_PERMILLE: Final = {"capped": 1_500, "rows": WEIGHT_CAP_PERMILLE_MAX, "equal": 1_000}
+"""The ledger's weight cap for each `weighting`."""
+
 _SIMILARITY_MIN: Final = 0.8
+_GENERAL_SETTINGS: Final = ("secure", "rule", "max_byzantine", "bits", "max_update", "weighting")
+"""The settings of `[aggregation]` that don't belong to the server optimizer."""
 
 
 class AggregationTable(StrictModel):
@@ -50,7 +58,29 @@ class AggregationTable(StrictModel):
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
     """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for
-    buffers."""
+    buffers. With a `server_optimizer`, only `sgd` has it."""
+    weighting: Literal["capped", "rows", "equal"] = "capped"
+    """Each participant's weight in the average. `capped` follows its rows, up to 1.5 times an equal share.
+
+    Robust rules have equal weights.
+    """
+    server_optimizer: str | None = None
+    """`"sgd"`, `"adam"`, `"yogi"` or `"adagrad"`, which takes each round's average change as its negative gradient.
+
+    Buffers bypass it. Needs protocol version 4. Default: `"sgd"` with `server_learning_rate` or `nesterov`, else none.
+    """
+    server_learning_rate: float | None = None
+    """The server optimizer's learning rate. Default: 1 for `sgd`, 0.01 for `adam` and `yogi`, 0.1 for `adagrad`."""
+    nesterov: bool | None = None
+    """For `sgd`: use Nesterov momentum, as DiLoCo does. Default: false."""
+    beta_1: float | None = None
+    """For `adam` and `yogi`: the decay of the first moment. Default: 0.9."""
+    beta_2: float | None = None
+    """For `adam` and `yogi`: the decay of the second moment. Default: 0.99."""
+    tau: float | None = None
+    """For `adam`, `yogi` and `adagrad`: added to the root of the second moment. Default: 0.001."""
+    bias_correction: bool | None = None
+    """For `adam`: scale the learning rate in early rounds, as Flower's `FedAdam` does. Default: false."""
 
     @field_validator("secure", mode="before")
     @classmethod
@@ -77,7 +107,34 @@ class AggregationTable(StrictModel):
             raise ValueError(
                 'max_byzantine needs rule = "trimmed_mean" or "median": FedAvg tolerates no malicious member'
             )
+        if self.rule != "fedavg" and "weighting" in self.model_fields_set and self.weighting != "equal":
+            raise ValueError(f"{self.conflict} gives all members equal weights; remove weighting")
+        _ = self.optimizer
         return self
+
+    @property
+    def optimizer(self) -> OptimizerTerm | None:
+        """The server optimizer. `momentum` alone needs none, so that earlier releases can take part."""
+        settings = self.model_dump(exclude={*_GENERAL_SETTINGS, "server_optimizer"}, exclude_defaults=True)
+        if self.server_optimizer is None and settings.keys() <= {"momentum"}:
+            return None
+        # Imported lazily: it loads NumPy.
+        from node.learning.spec.server_optimizers import term_of
+
+        return term_of("sgd" if self.server_optimizer is None else self.server_optimizer, settings)
+
+    def require_features(self, family: Family) -> None:
+        """Raise `ValueError` if models of this family cannot use one of the settings."""
+        for feature, is_used in (
+            (Feature.ROBUST_RULE, self.rule != "fedavg"),
+            (Feature.BITS, self.bits),
+            (Feature.MOMENTUM, self.momentum),
+            (Feature.SERVER_OPTIMIZER, self.optimizer),
+            (Feature.WEIGHTING, "weighting" in self.model_fields_set and self.weighting != "rows"),
+            (Feature.MAX_UPDATE, self.max_update),
+        ):
+            if is_used:
+                family.require(feature, ValueError, rule=self.conflict)
 
     @property
     def update_limit(self) -> float:
@@ -122,6 +179,7 @@ class AggregationTable(StrictModel):
             "max_byzantine": 0 if self.rule == "fedavg" else self.max_byzantine or (count - 1) // 3,
             "bits": self.bits or 32,
             "max_update": self.update_limit if secure or private else None,
+            "momentum": 0 if self.optimizer else self.momentum,
         }
         return aggregation_from_json(self.model_dump() | resolved)
 

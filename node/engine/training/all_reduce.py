@@ -106,7 +106,7 @@ class AllReduce:
         data.release_inputs(step.record.candidates)
         results = [data.result(entry.start, entry.stop, entry.root) for entry in sums_of(step.record)]
         base, layout = await self._models.base(step, previous)
-        earlier = await self._models.previous_base(step)
+        earlier = await self._models.history(step, base)
         held = [result for result in results if result is not None]
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
         await return_freed_memory(step.job.length)

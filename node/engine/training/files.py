@@ -39,6 +39,8 @@ MODELS_KEPT = 20
 """The default number of rounds whose models are kept for each job."""
 METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
+OPTIMIZER_SUFFIX = ".optimizer"
+"""The state of the server optimizer has the name of its model, with this suffix."""
 _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
@@ -107,7 +109,16 @@ class TrainingFiles:
 
     def write_model(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
-        path, state = self.path(job, training_round), hashlib.sha256()
+        digest = self._write(self.path(job, training_round), parts, PUBLIC_MODE)
+        _tombstone(self.path(job, training_round)).unlink(missing_ok=True)
+        return digest
+
+    def write_optimizer(self, job: Digest, training_round: int, file: Buffer) -> None:
+        """Write and fsync the server optimizer's state after a round. Raises `OSError`."""
+        self._write(self.optimizer_path(job, training_round), [file], PRIVATE_MODE)
+
+    def _write(self, path: Path, parts: Iterable[Buffer], mode: int) -> Digest:
+        state = hashlib.sha256()
 
         def hashed() -> Iterator[memoryview]:
             for part in parts:
@@ -121,8 +132,7 @@ class TrainingFiles:
             self._digests[path] = (status.st_mtime_ns, status.st_size, Digest(state.digest()))
 
         make_private_folder(path.parent)
-        write_parts_atomically(path, hashed(), mode=PUBLIC_MODE, on_written=remember)
-        _tombstone(path).unlink(missing_ok=True)
+        write_parts_atomically(path, hashed(), mode=mode, on_written=remember)
         return Digest(state.digest())
 
     def write_state(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
@@ -231,6 +241,10 @@ class TrainingFiles:
         """The path of a training round's model."""
         return model_path(self._models, job, training_round)
 
+    def optimizer_path(self, job: Digest, training_round: int) -> Path:
+        """The path of the server optimizer's state after a training round."""
+        return self.path(job, training_round).with_suffix(OPTIMIZER_SUFFIX)
+
     def forget(
         self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
     ) -> None:
@@ -245,6 +259,10 @@ class TrainingFiles:
             elif ended and number not in (best, training_round - 1):
                 # Job listings only need the digest of each job's result.
                 self._digests.pop(path, None)
+        for number, path in self._rounds(job, OPTIMIZER_SUFFIX):
+            # A slower member may still be computing the previous round's model.
+            if number < training_round - 2 and number != best:
+                self._delete(path)
         prune_local(self._folder(job), (number for number, _ in self._rounds(job)))
 
     def forget_inputs(self, job: Digest, before: int | None = None) -> None:
@@ -259,6 +277,7 @@ class TrainingFiles:
         make_private_folder(path.parent)
         write_atomically(_tombstone(path), b"", mode=PRIVATE_MODE)
         self._delete(path)
+        self._delete(self.optimizer_path(job, training_round))
         return path
 
     def is_removed(self, job: Digest, training_round: int) -> bool:
@@ -269,9 +288,9 @@ class TrainingFiles:
         path.unlink(missing_ok=True)
         self._digests.pop(path, None)
 
-    def _rounds(self, job: Digest) -> list[tuple[int, Path]]:
+    def _rounds(self, job: Digest, suffix: str = ".safetensors") -> list[tuple[int, Path]]:
         """The models on disk, by round. Other files, such as a user's copies, are ignored."""
-        numbered = ((path.stem.removeprefix("round-"), path) for path in self._folder(job).glob("round-*.safetensors"))
+        numbered = ((path.stem.removeprefix("round-"), path) for path in self._folder(job).glob(f"round-*{suffix}"))
         return [(int(number), path) for number, path in numbered if number.isdecimal()]
 
     def _folder(self, job: Digest) -> Path:

@@ -9,7 +9,7 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from node.engine.training.access import is_intermediate
 from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.files import file_digest
 from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.optimizer_states import stored_state
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step, model_download
@@ -77,15 +78,23 @@ class Models:
     def _has(self, job: Digest, digest: Digest) -> bool:
         return job in self.latest and self.latest[job].digest == digest
 
-    async def previous_base(self, step: Step) -> Path | None:
-        """The file of the model that the previous round started from, if the algorithm needs it."""
+    async def history(self, step: Step, base: Model) -> Path | None:
+        """What `advance` needs of earlier rounds: the server optimizer's state, or the model before the base."""
         number = step.record.training_round - 1
+        if base.state.optimizer_digest is not None:
+            return await self.optimizer(step.job, number, base, step.watch)
         if number == 0 or not self._services.algorithm(step.job).uses_previous_state:
             return None
         record = round_record(view(self._services.state, CONTRACT), step.job.id, number)
         assert record is not None, "the ledger keeps every round"
         await self.store(step.job, number - 1, record.base, None, step.watch)
         return self._services.store.path(step.job.id, number - 1)
+
+    async def optimizer(self, job: JobView, training_round: int, model: Model, watch: Watch) -> Path | None:
+        """Ensure that the server optimizer's state is on disk, if the round's model names one."""
+        if (digest := model.state.optimizer_digest) is None:
+            return None
+        return await stored_state(self._services, job, training_round, digest, len(model.state.body) // 4, watch)
 
     async def store(
         self, job: JobView, training_round: int, model: Digest, running: RunningRound | None, watch: Watch
@@ -170,4 +179,6 @@ class Models:
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
-        return Model(write(job.id, training_round, chain([state.header], body)), state)
+        if state.optimizer is not None:
+            store.write_optimizer(job.id, training_round, state.optimizer)
+        return Model(write(job.id, training_round, chain([state.header], body)), replace(state, optimizer=None))

@@ -56,3 +56,14 @@ class ModelTailRequest(ModelRequest):
 
     TAG: ClassVar[str] = "ModelTailRequest"
     start: int
+
+
+@dataclass(frozen=True, slots=True)
+class OptimizerRequest:
+    """The server optimizer's state after a closed round, from the byte `start` on."""
+
+    TAG: ClassVar[str] = "OptimizerRequest"
+    job: Digest
+    training_round: int
+    state: Digest
+    start: int

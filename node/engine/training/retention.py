@@ -1,9 +1,11 @@
 """Decides which model files are on disk: fetches job results, restores deleted models, and prunes old files."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from functools import partial
 from itertools import count
 from pathlib import Path
+from typing import TypeVar
 
 from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
@@ -19,6 +21,8 @@ from node.ledger.contracts.training import CONTRACT, JobView
 from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training import training_round as round_record
 from node.ml.ports import LearnerError
+
+T = TypeVar("T")
 
 
 class ModelRetention:
@@ -42,25 +46,22 @@ class ModelRetention:
                 f"this member left the job before round {training_round} ended, so it does not get that model; "
                 f"for the rounds that it has, run: lepton model list {job.id.hex()[:16]}"
             )
-        failure = asyncio.get_running_loop().create_future()
-
-        def unobtainable(reason: str) -> None:
-            if not failure.done():
-                failure.set_result(reason)
-
-        watch = Watch(lambda peer: None, lambda detail: None, unobtainable)
-        fetching = asyncio.create_task(self._models.load(job, training_round, model, watch))
-        try:
-            await asyncio.wait({fetching, failure}, return_when=asyncio.FIRST_COMPLETED)
-            if not fetching.done():
-                raise LearnerError(
-                    f"no participant has the model of training round {training_round}: {failure.result()}"
-                )
-            await fetching
-        finally:
-            fetching.cancel()
-            failure.cancel()
+        load = partial(self._models.load, job, training_round, model)
+        await _unless_unobtainable(load, f"the model of training round {training_round}")
+        await self._fetch_optimizer(job, training_round, model)
         return self._store.path(job.id, training_round)
+
+    async def _fetch_optimizer(self, job: JobView, training_round: int, digest: Digest) -> None:
+        """Try to get the server optimizer's state for the job's result, which only `lepton job continue` needs."""
+        is_result = job.result is not None and job.result.training_round == training_round
+        path = self._store.optimizer_path(job.id, training_round)
+        if job.options.server_optimizer is None or not is_result or await asyncio.to_thread(path.exists):
+            return
+        try:
+            model = await self._models.load(job, training_round, digest, Watch())
+            await _unless_unobtainable(partial(self._models.optimizer, job, training_round, model), "it")
+        except (LearnerError, OSError) as error:
+            self._log(f"cannot store the server optimizer's state of round {training_round}: {error}")
 
     async def fetch_result(
         self, job: JobView, training_round: int, model: Digest, running: Callable[[], RunningRound | None]
@@ -75,6 +76,7 @@ class ModelRetention:
         for attempt in count(1):
             try:
                 await self._models.store(job, training_round, model, running(), watch)
+                await self._fetch_optimizer(job, training_round, model)
                 return
             except (LearnerError, OSError) as error:
                 self._log(f"cannot store the model of round {training_round}: {error}")
@@ -105,3 +107,22 @@ class ModelRetention:
             )
         except (LearnerError, OSError) as error:
             self._log(f"cannot delete old training files: {error}")
+
+
+async def _unless_unobtainable(fetch: Callable[[Watch], Coroutine[object, object, T]], what: str) -> T:
+    """Raises `LearnerError` instead of waiting for a peer that has the file."""
+    failure = asyncio.get_running_loop().create_future()
+
+    def unobtainable(reason: str) -> None:
+        if not failure.done():
+            failure.set_result(reason)
+
+    fetching = asyncio.create_task(fetch(Watch(unobtainable=unobtainable)))
+    try:
+        await asyncio.wait({fetching, failure}, return_when=asyncio.FIRST_COMPLETED)
+        if not fetching.done():
+            raise LearnerError(f"no participant has {what}: {failure.result()}")
+        return await fetching
+    finally:
+        fetching.cancel()
+        failure.cancel()

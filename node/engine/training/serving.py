@@ -7,6 +7,7 @@
 - Models go to the job's participants, once their round is closed. Of an exact job, only the last one does.
   That of a query also goes to its analyst.
 - A start file goes to the participants that have approved its job.
+- The state of a server optimizer goes to those who get the model or start file that it belongs to.
 
 `access` has the rules for who counts as a participant.
 """
@@ -29,6 +30,7 @@ from node.engine.training.requests import (
     LeavesRequest,
     ModelRequest,
     ModelTailRequest,
+    OptimizerRequest,
     ResultRequest,
     StatisticsRequest,
 )
@@ -74,6 +76,7 @@ class Server:
             Served(ResultRequest, self._why_no_result, self._result),
             Served(ModelRequest, self._why_no_model, self._model),
             Served(ModelTailRequest, self._why_no_model, self._model),
+            Served(OptimizerRequest, self._why_no_optimizer, self._optimizer),
         )
 
     def _why_no_statistics(self, peer: OrgId, request: StatisticsRequest) -> str | None:
@@ -167,14 +170,28 @@ class Server:
             return why
         return "the ledger has no such model" if record is None or record.model != request.model else None
 
-    async def _model(self, peer: OrgId, request: ModelRequest) -> Chunks:
+    def _model(self, peer: OrgId, request: ModelRequest) -> Chunks:
         job_view = self._job(request.job)
         is_start = job_view is not None and self._is_start(job_view, request)
         path = self._start_path(request.job) if is_start else self._store.path(request.job, request.training_round)
-        size = await asyncio.to_thread(self._store.size_of, path, request.model)
+        return self._file("model", path, request.model, request.start if isinstance(request, ModelTailRequest) else 0)
+
+    def _why_no_optimizer(self, peer: OrgId, request: OptimizerRequest) -> str | None:
+        job_view, record = self._job(request.job), self._record(request.job, request.training_round)
+        if job_view is not None and request.training_round == 0:
+            return why_no_start(job_view, self._org, peer)
+        if (why := why_no_access(job_view, record, self._org, peer)) is not None:
+            return why
+        return "the round is not closed" if record is None or record.model is None else None
+
+    def _optimizer(self, peer: OrgId, request: OptimizerRequest) -> Chunks:
+        path = self._store.optimizer_path(request.job, request.training_round)
+        return self._file("optimizer's state", path, request.state, request.start)
+
+    async def _file(self, what: str, path: Path, digest: Digest, start: int) -> Chunks:
+        size = await asyncio.to_thread(self._store.size_of, path, digest)
         if size is None:
-            raise BulkRefused("this member does not have the model")
-        start = request.start if isinstance(request, ModelTailRequest) else 0
+            raise BulkRefused(f"this member does not have the {what}")
         if not 0 <= start < size:
             # The peer's part of the file is false. A short message ends its download, which then fails verification.
             yield b"\0"

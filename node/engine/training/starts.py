@@ -3,6 +3,8 @@
 A job gets the file only if its proposer has it: otherwise anyone could obtain a model by proposing a job that names its
 digest. So files are stored and served by job. A command stages a file by digest, because the job has no id yet, and
 only this member's own proposals take it from there. Releases before 0.4.0 kept all start files in that form.
+
+A job that continues a server optimizer gets its state in the same way, and stores it as that of round 0.
 """
 
 import asyncio
@@ -20,8 +22,10 @@ from node.engine.training.access import has_approved
 from node.engine.training.algorithms.fedavg import model_bytes_max
 from node.engine.training.files import file_digest
 from node.engine.training.isolation import JobTasks
+from node.engine.training.optimizer_states import state_download
 from node.engine.training.step import Services, model_download
 from node.learning.spec.job import JobSpec
+from node.learning.spec.server_optimizers import OptimizerState
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobState, JobView
@@ -63,6 +67,7 @@ class StartFiles:
         """The jobs that have a file or will get one, each with the task that gets it."""
         self._notes: dict[Digest, str] = {}
         self._downloads: dict[Digest, File] = {}
+        self._optimizer_downloads: dict[Digest, File] = {}
         """Incomplete downloads, which the next attempt resumes."""
         self._watches: dict[Digest, Watch] = {}
         """The round 0 that is waiting for each file. It also follows a download that began before it."""
@@ -91,7 +96,7 @@ class StartFiles:
         for job in changed:
             if job.state is not JobState.PROPOSED and not (job.active and job.training_round <= 1):
                 if job.id in self._kept:
-                    self._tasks.spawn(job.id, self._delete, job.id, self._kept.pop(job.id))
+                    self._tasks.spawn(job.id, self._delete, job, self._kept.pop(job.id))
             elif self._kept.get(job.id) is None and self._wants(job):
                 self._kept[job.id] = self._tasks.spawn(job.id, self._get_early, job)
 
@@ -103,7 +108,7 @@ class StartFiles:
             f"{job.name} is waiting for its initial model from {job.proposer}, which must be online. "
             f"To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
         )
-        if not self.path(job.id).exists():
+        if not self.path(job.id).exists() or job.options.server_optimizer is not None:
             self._notes[job.id] = note
         self._watches[job.id] = watch
         try:
@@ -130,7 +135,34 @@ class StartFiles:
                 await asyncio.sleep(RETRY_S)
 
     async def _get(self, job: JobView) -> bytes | None:
-        """Store and return the file; None if nobody provides it now."""
+        """Store the file and the optimizer's state, and return the file; None if nobody provides both now."""
+        file = await self._get_model(job)
+        return file if file is not None and await self._get_optimizer(job) else None
+
+    async def _get_optimizer(self, job: JobView) -> bool:
+        term, start = job.options.server_optimizer, JobSpec.lenient(job.terms.recipe).start
+        if term is None or term.start is None or start is None:
+            return True
+        store, is_own = self._services.store, job.proposer == self._services.org
+        staged = [_staged_path(self._folder, term.start)] if is_own else []
+        async with self._locks[job.id]:
+            if await asyncio.to_thread(store.size_of, store.optimizer_path(job.id, 0), term.start) is not None:
+                return True
+            file = await asyncio.to_thread(_read, staged, term.start)
+            if file is None and has_approved(job, self._services.org):
+                piece = self._optimizer_downloads.setdefault(job.id, state_download(job, 0, term.start, start.values))
+                file = await self._fetch(job, piece, self._watch_of(job.id))
+            if file is None:
+                return False
+            self._optimizer_downloads.pop(job.id, None)
+            await asyncio.to_thread(OptimizerState(term, start.values).load, file)
+            await asyncio.to_thread(store.write_optimizer, job.id, 0, file)
+            for path in staged:
+                await asyncio.to_thread(path.unlink, missing_ok=True)
+        self._on_stored()
+        return True
+
+    async def _get_model(self, job: JobView) -> bytes | None:
         start = JobSpec.lenient(job.terms.recipe).start
         assert start is not None
         digest = Digest(bytes.fromhex(start.sha256))
@@ -185,13 +217,18 @@ class StartFiles:
             # The job ended during the write, which cannot be cancelled.
             self.path(job.id).unlink(missing_ok=True)
 
-    async def _delete(self, job: Digest, getting: "asyncio.Task[None] | None") -> None:
+    async def _delete(self, job_view: JobView, getting: "asyncio.Task[None] | None") -> None:
+        job = job_view.id
         if getting is not None:
             getting.cancel()
         self._locks.pop(job, None)
         self._downloads.pop(job, None)
+        self._optimizer_downloads.pop(job, None)
         try:
             await asyncio.to_thread(self.path(job).unlink, missing_ok=True)
+            has_trained = job_view.training_round > 0 and has_approved(job_view, self._services.org)
+            if job_view.options.server_optimizer is not None and not has_trained:
+                await asyncio.to_thread(self._services.store.optimizer_path(job, 0).unlink, missing_ok=True)
         except OSError as error:
             self._services.log(f"cannot delete the initial model of job {job.hex()[:16]}: {error}")
 

@@ -44,6 +44,9 @@ class Feature(Enum):
     """Quantizing updates to fewer bits."""
     MOMENTUM = auto()
     """Server momentum."""
+    SERVER_OPTIMIZER = auto()
+    WEIGHTING = auto()
+    """Weights of members other than their rows."""
     MAX_UPDATE = auto()
     """A limit on the change of each value."""
     DROPOUTS = auto()
@@ -230,6 +233,11 @@ TREES: Final = Family(
         Feature.BITS: Reason(
             "trees cannot use `bits`, because their sums must be exact", "remove it from [aggregation]"
         ),
+        Feature.SERVER_OPTIMIZER: Reason(
+            "trees cannot use a server optimizer, because they have no weights to average",
+            "remove its settings from [aggregation]",
+        ),
+        Feature.WEIGHTING: Reason("trees count every row alike", "remove `weighting` from [aggregation]"),
         Feature.MOMENTUM: Reason(
             "trees cannot use `momentum`, because they have no weights to average", "remove it from [aggregation]"
         ),

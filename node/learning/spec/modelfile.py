@@ -7,6 +7,7 @@ format uses pickle.
 
 import hashlib
 import json
+import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -16,6 +17,7 @@ import numpy as np
 import safetensors.numpy
 
 from node.base.documents import read_object
+from node.base.types import Digest
 from node.learning.spec.families import Family
 from node.learning.spec.fields import DIMENSIONS_MAX, Shapes
 from node.learning.spec.forest import Forest
@@ -34,6 +36,7 @@ from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
 
 METADATA_KEY: Final = "lepton"
+OPTIMIZER_KEY: Final = "optimizer_state"
 FROZEN_KEY: Final = "frozen"
 FOREST_TENSOR: Final = "forest"
 HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
@@ -48,10 +51,11 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
     return model_header(preprocessing_json, parameters) + parameters
 
 
-def model_header(preprocessing_json: bytes, parameters: bytes) -> bytes:
+def model_header(preprocessing_json: bytes, parameters: bytes, optimizer: Digest | None = None) -> bytes:
     """Return what precedes the parameters in a model file, exactly as safetensors writes it.
 
-    The library would copy the model twice, and block all other threads meanwhile.
+    The library would copy the model twice, and block all other threads meanwhile. `optimizer` is the SHA-256 of the
+    server optimizer's state, which is a separate file.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
@@ -62,7 +66,8 @@ def model_header(preprocessing_json: bytes, parameters: bytes) -> bytes:
     else:
         finite_parameters(preprocessing, parameters, "The model")
         entries = _header_entries(preprocessing.layout)
-    header = {"__metadata__": {METADATA_KEY: preprocessing_json.decode("ascii")}, **entries}
+    named = {} if optimizer is None else {OPTIMIZER_KEY: optimizer.hex()}
+    header = {"__metadata__": {METADATA_KEY: preprocessing_json.decode("ascii"), **named}, **entries}
     text = json.dumps(header, ensure_ascii=False, separators=(",", ":")).encode()
     text += b" " * (-len(text) % 8)
     return len(text).to_bytes(8, "little") + text
@@ -128,6 +133,14 @@ def require_start(file: bytes, start: Start) -> None:
 def is_model(file: bytes) -> bool:
     """Whether this is a model file rather than a start file. Raises `LearnerError` if the header is invalid."""
     return METADATA_KEY in _read_header(file)[1].get("__metadata__", {})
+
+
+def optimizer_digest(file: bytes) -> Digest | None:
+    """The SHA-256 of the server optimizer's state that a model file names, if any. Raises `LearnerError`."""
+    named = _read_header(file)[1].get("__metadata__", {}).get(OPTIMIZER_KEY)
+    if named is not None and not (isinstance(named, str) and re.fullmatch("[0-9a-f]{64}", named)):
+        raise LearnerError(f"The model file is corrupt: its `{OPTIMIZER_KEY}` is not a SHA-256 digest.")
+    return None if named is None else Digest(bytes.fromhex(named))
 
 
 def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
@@ -197,7 +210,7 @@ def preprocessing_of(path: Path) -> bytes:
 
 def _pop_preprocessing(header: dict[str, Any]) -> bytes:
     metadata = header.pop("__metadata__", None)
-    if not isinstance(metadata, dict) or list(metadata) != [METADATA_KEY]:
+    if not isinstance(metadata, dict) or metadata.keys() - {OPTIMIZER_KEY} != {METADATA_KEY}:
         raise LearnerError("The file is not a Lepton model: it has no preprocessing metadata.")
     return str(metadata[METADATA_KEY]).encode("utf-8", "replace")
 

@@ -9,6 +9,7 @@ from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView, Phase, metrics_of, training_round
+from node.ledger.contracts.training.scores import published_score
 from node.ml.metrics import Evaluation
 from node.operator import shapes
 
@@ -39,11 +40,12 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
 
 
 def read_published(training: View, job: JobView, number: int) -> tuple[dict[str, float], float | None]:
-    """Return the metric that each member published for a round's model, and their weighted mean."""
+    """Return the metric that each member published for a round's model, and the model's published score."""
     reported, selection = metrics_of(training, job.id, number), JobSpec.lenient(job.terms.recipe).selection
     reports = () if reported is None else reported.reported
     members: dict[str, float] = {report.org: selection.value_of(report.steps) for report in reports}
-    return members, _mean(members, {approval.org: approval.rows for approval in job.approvals})
+    steps, rows = {one.org: one.steps for one in reports}, {one.org: one.rows for one in job.approvals}
+    return members, published_score(steps, rows, job.aggregation.max_byzantine, selection)
 
 
 def read_versions(
@@ -98,12 +100,6 @@ def is_complete(job: JobView, number: int) -> bool:
     if not job.active or number < job.training_round - 1:
         return True
     return job.phase is not Phase.COMMITTING
-
-
-def _mean(members: Mapping[Any, float], rows: Mapping[Any, int]) -> float | None:
-    """The mean of the members' metrics, weighted by row count."""
-    total = sum(rows[org] for org in members)
-    return sum(value * rows[org] for org, value in members.items()) / total if total else None
 
 
 def own_metrics(evaluation: Evaluation) -> dict[str, Any]:

@@ -1,9 +1,10 @@
 """Applies a round's sum to the model, with elementwise IEEE 754 arithmetic that is the same on every machine."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.core.averaging.fedavg.buffers import NO_BUFFERS, Buffers
 from node.core.averaging.fedavg.low_bits import add_low_limbs
@@ -12,6 +13,9 @@ from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, RuleError
 from node.core.averaging.sum.reduction import Total
+
+ServerStep = Callable[[slice, NDArray[np.float64]], NDArray[np.float64]]
+"""Turns the average change of the block at this position into the model's step."""
 
 
 def apply_sums(
@@ -22,19 +26,27 @@ def apply_sums(
     *,
     buffers: Buffers = NO_BUFFERS,
     has_previous: bool = False,
+    optimizer: ServerStep | None = None,
 ) -> None:
     """Write the new model to `out`: base + float32(float64(sum) * 2^(exponent - 21) / total.weight).
 
     With `has_previous`, `out` initially holds the previous round's base, and FedAvgM (Hsu et al., 2019) adds
-    momentum * (base - previous) to all values except buffers. Raises `RuleError` if the sizes do not match or the
-    result is not finite.
+    momentum * (base - previous) to all values except buffers. An `optimizer` replaces their change instead. Raises
+    `RuleError` if the sizes do not match or the result is not finite.
     """
-    for _ in apply_in_parts(base, total, exponent, out, buffers, has_previous=has_previous):
+    for _ in apply_in_parts(base, total, exponent, out, buffers, has_previous=has_previous, optimizer=optimizer):
         pass
 
 
 def apply_in_parts(
-    base: Float32s, total: Total, exponent: int, out: Float32s, buffers: Buffers, *, has_previous: bool
+    base: Float32s,
+    total: Total,
+    exponent: int,
+    out: Float32s,
+    buffers: Buffers,
+    *,
+    has_previous: bool,
+    optimizer: ServerStep | None = None,
 ) -> Iterator[Float32s]:
     """Like `apply_sums`, but yields consecutive parts of `out` as they become final."""
     aggregation, divisor = total.layout.aggregation, total.weight
@@ -48,6 +60,7 @@ def apply_in_parts(
     # These buffers depend on the last values of the sum.
     deferred = [span.start for span in buffers.fine] + [min(layer.mean, layer.variance) for layer in buffers.pooled]
     first_deferred = min(deferred, default=base.size)
+    is_buffer = _mask(buffers, 0 if optimizer is None else base.size)
     for start, sums in total.blocks():
         at = slice(start, start + sums.size)
         size = base[at].size
@@ -56,6 +69,8 @@ def apply_in_parts(
         # The step is a power of two, so one division rounds exactly like the formula.
         mean = sums[:size].astype(np.float64)
         mean /= divisor / step
+        if optimizer is not None:
+            mean = np.where(is_buffer[at], mean, optimizer(at, np.where(is_buffer[at], 0.0, mean)))
         change = mean.astype(np.float32)
         if has_previous:
             change += (base[at] - out[at]) * np.float32(aggregation.momentum_millionths / 1e6)
@@ -71,3 +86,10 @@ def apply_in_parts(
     elif buffers.pooled:
         Moments(buffers.pooled).pool(moments, divisor, out)
     yield out[final:]
+
+
+def _mask(buffers: Buffers, size: int) -> NDArray[np.bool_]:
+    is_buffer = np.zeros(size, np.bool_)
+    for span in buffers.spans:
+        is_buffer[span.start : span.stop] = True
+    return is_buffer

@@ -16,7 +16,7 @@ class Buffers:
     """Where the buffers are in a model's flat vector."""
 
     spans: tuple[Span, ...] = ()
-    """All buffers. They get no momentum, and keep all their bits in an 8-bit job."""
+    """All buffers. They bypass the server optimizer, and keep all their bits in an 8-bit job."""
     pooled: tuple[NormLayer, ...] = ()
     """The layers whose statistics are sent as moments."""
     fine: tuple[Span, ...] = ()

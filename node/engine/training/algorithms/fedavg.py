@@ -6,8 +6,17 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
-from node.base.types import OrgId
-from node.core.averaging.fedavg import Buffers, Dither, Quantizer, apply_in_parts, flat, least_norm, limit_norm
+from node.base.types import Digest, OrgId
+from node.core.averaging.fedavg import (
+    Buffers,
+    Dither,
+    Quantizer,
+    apply_in_parts,
+    apply_sums,
+    flat,
+    least_norm,
+    limit_norm,
+)
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.integers import Buffer, allocate
@@ -16,6 +25,7 @@ from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import declared_length, pooled_layers, read_preprocessing
+from node.learning.spec.server_optimizers import OptimizerState, optimizer_of
 from node.learning.spec.size import require_size
 from node.learning.worker.output_checks import check_statistics
 from node.ledger.contracts.training import JobState, TrainingRound
@@ -39,7 +49,7 @@ def _declared_values(recipe: bytes) -> int:
 
 
 class FedAvg(Algorithm):
-    """Federated averaging (McMahan et al., 2017), with the job's rule, precision and server momentum."""
+    """Federated averaging (McMahan et al., 2017), with the job's rule, precision and server optimizer."""
 
     async def statistics(self, data: Path) -> Statistics:
         return await self.learner.statistics(self.job.id, self.job.terms.recipe, data)
@@ -50,15 +60,19 @@ class FedAvg(Algorithm):
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
         model = await self.learner.prepare(self.job.id, self.job.terms.recipe, statistics, start)
         require_size(model.length, self.job.protocol)
-        header = await asyncio.to_thread(self._header, model.preprocessing, model.initial)
+        term = self.job.options.server_optimizer
+        optimizer = None if term is None else term.start
+        header = await asyncio.to_thread(self._header, model.preprocessing, model.initial, optimizer)
         length = model.length + self._buffers(model.preprocessing).added
-        return Initial(State(model.initial, header, model.preprocessing), length, model.notes)
+        state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer)
+        return Initial(state, length, model.notes)
 
     def open(self, file: bytes) -> State:
         preprocessing, parameters = modelfile.open_model(file)
         require_approved(self.job.terms.recipe, preprocessing)
         require_size(len(parameters) // 4, self.job.protocol)
-        return State(parameters, file[: len(file) - len(parameters)], preprocessing)
+        header = file[: len(file) - len(parameters)]
+        return State(parameters, header, preprocessing, optimizer_digest=modelfile.optimizer_digest(header))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
         job, base = self.job.id, cast("bytes", state.body)
@@ -84,18 +98,30 @@ class FedAvg(Algorithm):
         self, state: State, record: TrainingRound, total: Total, previous: Path | None
     ) -> tuple[State, Iterable[Buffer]]:
         parameters = allocate(len(state.body))
+        base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
+        if (term := self.job.options.server_optimizer) is not None:
+            optimizer = OptimizerState(term, base.size)
+            if previous is not None:
+                optimizer.load(previous.read_bytes())
+            apply_sums(base, total, record.exponent, new, buffers=buffers, optimizer=optimizer.next_step())
+            digest = optimizer.digest
+            header = self._header(state.preprocessing, cast("bytes", parameters), digest)
+            return State(parameters, header, state.preprocessing, None, digest, optimizer.file), [parameters]
         if previous is not None:
             with previous.open("rb") as file:
                 file.seek(len(state.header))
                 if file.readinto(parameters) != len(parameters):
                     raise OSError(f"{previous} is truncated")
-        base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
         parts = apply_in_parts(base, total, record.exponent, new, buffers, has_previous=previous is not None)
         return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
 
     def check_terms(self) -> None:
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
+        if (term := self.job.options.server_optimizer) is not None:
+            optimizer_of(term)
+            if term.start is not None and not JobSpec.lenient(self.job.terms.recipe).claims_start:
+                raise LearnerError("The job continues the state of a server optimizer, but names no initial model.")
         if self.job.state is JobState.PROPOSED:
             # Round 0 determines the real size, which `initial` and `open` check.
             require_size(_declared_values(self.job.terms.recipe), self.job.protocol)
@@ -166,8 +192,8 @@ class FedAvg(Algorithm):
         )
         return quantizer, precision_notes(report, max_update)
 
-    def _header(self, preprocessing: bytes, parameters: bytes) -> bytes:
-        return modelfile.model_header(preprocessing, parameters)
+    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None) -> bytes:
+        return modelfile.model_header(preprocessing, parameters, optimizer)
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers(

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
@@ -45,6 +45,10 @@ class State:
     """What round 0 fixed for the whole job. The ledger records its SHA-256, so `open` and `advance` must keep it."""
     ending: Ending | None = None
     """Set in the last state of an exact job."""
+    optimizer_digest: Digest | None = None
+    """The SHA-256 of a second file that `advance` needs, the server optimizer's state. `header` must include it."""
+    optimizer: Buffer | None = None
+    """That file, in the result of `advance`. The engine stores it, and keeps only its digest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +145,8 @@ class Algorithm(ABC):
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         """Compute the next state from the sum of the contributions of `record.candidates`.
 
-        `previous` is the file of the state before `state`, if `uses_previous_state` and there is one.
+        `previous` is the file with `state.optimizer_digest`. Without that digest, it is the file of the state before
+        `state`, if `uses_previous_state` and there is one.
         """
 
     async def before_advance(self, state: State) -> None:  # noqa: B027 optional
@@ -160,7 +165,7 @@ class Algorithm(ABC):
     def check_terms(self) -> None:
         """Reject terms of the job that this algorithm cannot honour. By default, the sum must be exact."""
         terms = self.job.aggregation
-        if terms.bits == 8 or terms.is_robust or terms.momentum_millionths:
+        if terms.bits == 8 or terms.is_robust or terms.momentum_millionths or self.job.options.server_optimizer:
             raise LearnerError("This algorithm needs exact sums: propose it without 8 bits, a robust rule or momentum.")
 
     def why_not(self) -> str | None:

@@ -1,10 +1,15 @@
 """The terms that select how a job's updates are encoded, protected and aggregated."""
 
 import enum
+import json
 from dataclasses import dataclass
+from typing import Any
+
+from node.base.types import Digest
 
 AGGREGATION_SINCE = 2
 """The protocol version that introduced these terms."""
+SERVER_OPTIMIZER_SINCE = 4
 BILLION = 10**9
 
 
@@ -30,7 +35,7 @@ class Aggregation:
     max_update_billionths: int = 0
     """The largest change of one value in a round. It fixes the scale of secure and private jobs; 0 in all others."""
     momentum_millionths: int = 0
-    """Server momentum (FedAvgM)."""
+    """Server momentum (FedAvgM), in a job without an `OptimizerTerm`."""
 
     @property
     def is_robust(self) -> bool:
@@ -46,3 +51,22 @@ class Aggregation:
         if billionths > BILLION:
             return (-(-billionths // BILLION) - 1).bit_length()
         return 1 - (BILLION // billionths).bit_length()
+
+
+@dataclass(frozen=True, slots=True)
+class OptimizerTerm:
+    """A job's server optimizer. Like the recipe, it is checked by the participants and not by the ledger."""
+
+    name: str
+    settings: str
+    """All its hyperparameters, as a JSON object."""
+    start: Digest | None = None
+    """The SHA-256 of the state with which it continues an earlier job; None if it starts from zero."""
+
+    @property
+    def values(self) -> dict[str, Any]:
+        """The settings that are finite numbers or booleans. Tolerates any content."""
+        try:
+            return {name: value for name, value in json.loads(self.settings).items() if abs(value) < 1e300}
+        except (AttributeError, RecursionError, TypeError, ValueError):
+            return {}

@@ -2,20 +2,32 @@
 
 A metric is a model's score on one member's held-out rows, quantized to integer steps. Members evaluate the model that
 they start training from, so each model is evaluated in the round after its own.
+
+The best model is the one with the best published score (see `scores`). Jobs that began before protocol version 4 keep
+their rule, which gives each member one vote.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
-from node.ledger.contracts.training.state_keys import best_key, gain_key, holds_out_key, metrics_key, patience_key
+from node.ledger.contracts.training.scores import compare
+from node.ledger.contracts.training.state_keys import (
+    best_key,
+    by_score_key,
+    gain_key,
+    holds_out_key,
+    metrics_key,
+    patience_key,
+)
 from node.ledger.contracts.training.store import aggregation_of, emit, is_exact
-from node.ledger.contracts.training.types import Patience, ReportedMetric, RoundMetrics, Version
+from node.ledger.contracts.training.types import Approval, Patience, ReportedMetric, RoundMetrics, Version
 from node.ml.metrics import STEPS
 from node.ml.selection import LOG_STEPS
 
+BY_SCORE_SINCE = 4
 TRIMMED_MIN = 4
-"""With at least this many members, the mean change is trimmed by one at each end, so that no single member decides."""
+"""With at least this many members, the earlier rule trims the changes by one at each end."""
 
 
 def record_metric(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
@@ -42,7 +54,7 @@ def is_evaluated(context: Context, id_: Digest) -> bool:
     return context.get(best_key(id_)) is not None or context.get(holds_out_key(id_)) is not None
 
 
-def select_model(context: Context, id_: Digest, version: Version) -> bool:
+def select_model(context: Context, id_: Digest, version: Version, approvals: Sequence[Approval]) -> bool:
     """Update the best model, and return whether the job should stop early.
 
     It stops after `patience` consecutive rounds without improvement.
@@ -52,11 +64,19 @@ def select_model(context: Context, id_: Digest, version: Version) -> bool:
     faulty = aggregation_of(context, id_).aggregation.max_byzantine
     # A round that returns to `COMMITTING` gets here again with the same model.
     if best != version and (metrics or (faulty and best is not None)):
-        if is_better(metrics, _metrics_of(context, id_, gain), faulty):
+        at_gain, at_best = _metrics_of(context, id_, gain), _metrics_of(context, id_, best)
+        if context.get(by_score_key(id_)) is None:
+            has_gained = is_better(metrics, at_gain, faulty)
+            is_best = has_gained or _is_no_worse(metrics, at_best, faulty)
+        else:
+            rows = {approval.org: approval.rows for approval in approvals}
+            has_gained = compare(metrics, at_gain, rows, faulty) > 0
+            is_best = compare(metrics, at_best, rows, faulty) >= 0
+        if has_gained:
             gain = version
             context.store(gain_key(id_), gain)
         # Metrics are coarsely quantized. In a tie, prefer the later model, which has usually learned more.
-        if gain == version or _is_no_worse(metrics, _metrics_of(context, id_, best), faulty):
+        if is_best:
             context.store(best_key(id_), version)
             emit(context, "best", id_, version.training_round, version.model.hex())
     patience = context.load(Patience, patience_key(id_))

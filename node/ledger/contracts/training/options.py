@@ -16,7 +16,7 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
 from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
-from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, Aggregation, OptimizerTerm
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import JobTerms
 
@@ -57,6 +57,8 @@ class JobOptions:
     """The study of which the job is a query. Only `studies.ask` sets it."""
     about: About | None = field(default=None, metadata={"since": ABOUT_SINCE})
     """Who is responsible for the job."""
+    server_optimizer: OptimizerTerm | None = field(default=None, metadata={"since": SERVER_OPTIMIZER_SINCE})
+    """Turns each round's average change into the model's step; None if the change is added as it is."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -321,7 +321,8 @@ def end_committing(open_: OpenRound) -> None:
     if awaited_in(open_.round) or open_.is_short:
         return
     number = open_.round.training_round
-    if (number and select_model(open_.context, open_.id, Version(number - 1, open_.round.base))) or open_.is_evaluating:
+    base = Version(number - 1, open_.round.base)
+    if (number and select_model(open_.context, open_.id, base, open_.job.approvals)) or open_.is_evaluating:
         open_.end()
         return
     open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round) - set(open_.round.dropped))))

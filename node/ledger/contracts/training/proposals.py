@@ -2,14 +2,14 @@
 
 from node.base.limits import UNIT_CHARACTERS_MAX, is_unit
 from node.ledger.contracts.about import why_not_about
-from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.contract import Context, Rejected, is_text
 from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_with_early_start
 from node.ledger.contracts.training.exact import propose_exact
 from node.ledger.contracts.training.jobs import propose_with_aggregation
-from node.ledger.contracts.training.options import JobOptions, NamedTerms, ProposeJob, parse_options
+from node.ledger.contracts.training.options import TERM_BYTES_MAX, JobOptions, NamedTerms, ProposeJob, parse_options
 from node.ledger.contracts.training.payloads import AggregationTerms, LeafTerms
 from node.ledger.contracts.training.state_keys import named_terms_key
-from node.ledger.contracts.training.types import JobTerms
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, JobTerms
 
 
 def propose_job(context: Context, call: ProposeJob) -> None:
@@ -28,6 +28,8 @@ def propose_job(context: Context, call: ProposeJob) -> None:
         )
     if options.about is not None and (why := why_not_about(options.about)) is not None:
         raise Rejected("bad-terms", why)
+    if options.server_optimizer is not None and (why := _why_not_optimizer(options)) is not None:
+        raise Rejected("bad-terms", why)
     if options.exact:
         propose_exact(context, call.terms, options)
     elif options.start_with is None:
@@ -35,6 +37,13 @@ def propose_job(context: Context, call: ProposeJob) -> None:
     else:
         propose_with_early_start(context, EarlyStartTerms(proposal, options.start_with))
     context.store(named_terms_key(context.transaction), NamedTerms(call.named))
+
+
+def _why_not_optimizer(options: JobOptions) -> str | None:
+    term = options.server_optimizer
+    if term is not None and not (is_text(term.name, NAME_CHARACTERS_MAX) and is_text(term.settings, TERM_BYTES_MAX)):
+        return "the name and settings of a server optimizer must be printable"
+    return "a server optimizer has its own momentum" if options.aggregation.momentum_millionths else None
 
 
 def aggregation_terms(terms: JobTerms, options: JobOptions) -> AggregationTerms:

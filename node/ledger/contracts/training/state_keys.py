@@ -83,6 +83,11 @@ def named_terms_key(id_: Digest) -> str:
     return f"terms/{id_.hex()}"
 
 
+def by_score_key(id_: Digest) -> str:
+    """The key that is present if a job selects its model by the published score."""
+    return f"by-score/{id_.hex()}"
+
+
 def spent_rounds_key(id_: Digest) -> str:
     """The key of a private job's `SpentRounds`."""
     return f"spent-rounds/{id_.hex()}"
