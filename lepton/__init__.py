@@ -12,6 +12,9 @@ if TYPE_CHECKING:
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
+    from node.simulation.client import simulate
+    from node.simulation.request import SimulationError
+    from node.simulation.result import Simulation
 
 _MODULES: Final[dict[str, str]] = {
     "LightningCallback": "node.learning.script.lightning",
@@ -19,10 +22,13 @@ _MODULES: Final[dict[str, str]] = {
     "Round": "node.learning.script.loop",
     "ScriptError": "node.learning.script.environment",
     "batches": "node.learning.script.batching",
+    "Simulation": "node.simulation.result",
+    "SimulationError": "node.simulation.request",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
     "rounds": "node.learning.script.loop",
+    "simulate": "node.simulation.client",
     "total_rounds": "node.learning.script.environment",
 }
 """The module that defines each public name."""
@@ -31,12 +37,15 @@ _MODULES: Final[dict[str, str]] = {
 __all__ = [
     "Round",
     "ScriptError",
+    "Simulation",
+    "SimulationError",
     "__version__",
     "batches",
     "connect",
     "data_path",
     "local_stats",
     "rounds",
+    "simulate",
     "total_rounds",
 ]
 

@@ -8,7 +8,7 @@ from typing import Final
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 _QUERIES: Final = ("count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("login", "logout", "status", "verify", "audit"), ()),
+    **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate"), ()),
     "study": ("new", "amend", *_DECISIONS),
     "stats": (*_QUERIES, "show", "cancel", "approve", "refuse"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),

@@ -1,0 +1,96 @@
+"""The process that runs a simulation for the client: `python -m node.simulation.host FOLDER`.
+
+It leads a process group, which the client kills at the end. It trains nothing itself, so it stays safe to fork.
+"""
+
+import asyncio
+import os
+import pickle
+import shutil
+import signal
+import sys
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+from node.base.collector import permanent_imports
+from node.base.errors import EXPLAINED
+from node.simulation import console
+from node.simulation.request import REQUEST_FILE, RESULT_FILE, Request, SimulationError
+from node.simulation.result import Simulation
+
+
+def main() -> None:
+    """Run the folder's request, and write the result next to it."""
+    folder = Path(sys.argv[1])
+    _end_with_client(folder)
+    console.attach(console.HOST)
+    request = pickle.loads((folder / REQUEST_FILE).read_bytes())  # noqa: S301 - written by the client
+    try:
+        result: Simulation | SimulationError = _simulate(request)
+    except EXPLAINED as error:
+        result = SimulationError(str(error))
+    (folder / RESULT_FILE).write_bytes(pickle.dumps(result))
+    os._exit(0)
+
+
+def _end_with_client(folder: Path) -> None:
+    """Fork a process that cleans up if the client is killed, which closes stdin."""
+    group = os.getpid()
+    if os.fork():
+        with open(os.devnull) as nothing:
+            os.dup2(nothing.fileno(), 0)
+        return
+    os.read(0, 1)
+    os.setpgrp()
+    with suppress(OSError):
+        os.killpg(group, signal.SIGKILL)
+    shutil.rmtree(folder, ignore_errors=True)
+    os._exit(0)
+
+
+def _simulate(request: Request) -> Simulation:
+    # Imported here, so that the process above holds no copy.
+    with permanent_imports():
+        from node.simulation.federation import Federation, with_start
+        from node.simulation.jobs import read_job
+        from node.simulation.report import Report
+        from node.simulation.sites import SimulatedSite
+
+    report = Report()
+    job, data = read_job(request, partial(report.note, ""))
+    if request.baselines and not job.spec.holds_out:
+        advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
+        raise SimulationError(f"--baselines compares models on validation rows, but the job has none; {advice}")
+    if request.out is not None:
+        from node.simulation.export import check_export, export
+
+        check_export(job.spec.family, request.out)
+    job, selection, outputs = with_start(job, data[0]), job.spec.selection, request.outputs
+    with ExitStack() as stack:
+        sites = [SimulatedSite(job, one, one.name, outputs and outputs.absolute() / one.name) for one in data]
+        for site in sites:
+            stack.enter_context(site.worker)
+        federation = Federation(job, sites, report.note)
+        asyncio.run(federation.prepare())
+        report.start(job, federation.view, federation.shares)
+        best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
+    report.selection(job, federation.view, federation.rounds, best)
+    written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
+    if outputs is None and (example := next(written, None)) is not None:
+        report.note(
+            "", f"Discarded the files that the sites wrote, such as {example.name}. To keep them: --outputs DIR"
+        )
+    model, baselines = file.read_bytes(), None
+    if request.out is not None:
+        export(job, model, best.round, sites[0], request.out, partial(report.note, ""))
+    if request.baselines:
+        from node.simulation.baselines import train_baselines
+
+        baselines = train_baselines(job, data, federation.shares, report.note)
+    rounds, notes = tuple(federation.rounds), tuple(report.notes)
+    return Simulation(selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines)
+
+
+if __name__ == "__main__":
+    main()

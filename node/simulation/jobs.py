@@ -1,0 +1,152 @@
+"""Turns a script, a Flower app or a job file into the proposal that a network would get."""
+
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from node.authoring.drafts.script import draft_script, portable_argument
+from node.authoring.drafts.script_sources import script_sources
+from node.authoring.files.job_forms import advice_for_unknown
+from node.authoring.files.jobfile import JobFile, JobProposal, check_document, read_job_file
+from node.authoring.files.protection_tables import AggregationTable
+from node.base.limits import GROUP_IDS
+from node.base.types import OrgId
+from node.learning.script.environment import ScriptError
+from node.learning.spec.families import SCRIPT
+from node.learning.spec.job import JobSpec
+from node.ledger.protocol import LATEST
+from node.programs.bundle import files_in
+from node.simulation import console
+from node.simulation.partition import SiteData, sites_of
+from node.simulation.processes import preload, reserve_script_process
+from node.simulation.request import Request, SimulationError
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A job for some of the sites."""
+
+    request: Request
+    file: Path
+    """The job file. Its program and extra files are next to it."""
+    document: Mapping[str, Any]
+    """Its contents, with the request's settings."""
+    proposal: JobProposal
+    partitions: tuple[OrgId, ...]
+    """The sites among which a program may divide its data."""
+    source: str | None
+    """The program's source."""
+    script: Path | None
+    """The user's own script, which runs instead of the program's copy."""
+    start: bytes | None = None
+    """The program's initial parameters, once they are built."""
+
+    @property
+    def spec(self) -> JobSpec:
+        """The recipe."""
+        return JobSpec.lenient(self.proposal.terms.recipe)
+
+    def without_federation(self) -> "Job":
+        """The job of one site that shares nothing, and so needs no aggregation and no noise."""
+        document = {name: self.document[name] for name in ("name", "purpose", "rounds", "recipe")}
+        if "patience" in self.document:
+            document["patience"] = self.document["patience"]
+        if (unit := self.spec.recipe.privacy_unit) not in (None, GROUP_IDS) and self.spec.holds_out:
+            # The same persons must be held out.
+            document["recipe"] = {**document["recipe"], "held_out": unit}
+        proposal = JobFile.read(self.file, document).proposal(self.file, 1, LATEST)
+        partitions = self.partitions if self.spec.family.has_partitions else ()
+        return replace(self, document=document, proposal=proposal, partitions=partitions, start=None)
+
+
+def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[SiteData]]:
+    """Draft or read the job, and divide the data. Raises `ExplainedError`, `OSError`."""
+    path, script = request.job, None
+    _check_options(request)
+    if path.is_dir() or path.suffix == ".py":
+        sites = sites_of(request, None, note, partitions_itself=path.is_dir())
+        file = Path(tempfile.mkdtemp(), "job.toml")
+        if path.is_dir():
+            for difference in _draft_flower(request, file, sites):
+                note(difference)
+        else:
+            script = path.resolve()
+            _draft_script(request, file, sites[0])
+        document = _document(file, request.settings)
+    else:
+        file, document = path, _document(path, request.settings)
+        spec = JobSpec.parse(JobFile.read(file, document).check(file).terms.recipe)
+        if not request.data and isinstance(members := document.get("members"), dict):
+            request = replace(request, data=tuple((org, file.parent / str(name)) for org, name in members.items()))
+        sites = sites_of(request, spec.recipe, note, partitions_itself=spec.family.has_partitions)
+    proposal = JobFile.read(file, document, note).proposal(file, len(sites), LATEST)
+    spec = JobSpec.parse(proposal.terms.recipe)
+    if spec.claims_start:
+        raise SimulationError("a job that continues another cannot be simulated; remove `start` from [recipe]")
+    source = None if spec.program is None else spec.program.source
+    preload(spec.family, files_in(source) if source else {})
+    return Job(request, file, document, proposal, tuple(OrgId(site.name) for site in sites), source, script), sites
+
+
+def _check_options(request: Request) -> None:
+    path = request.job
+    if not path.exists():
+        raise SimulationError(f"{path} does not exist; name a training script, a job file or a Flower app's folder")
+    if path.is_dir() and not (path / "pyproject.toml").exists():
+        raise SimulationError(f"{path} has no pyproject.toml, so it is no Flower app; name a script or a job file")
+    if request.arguments and path.suffix != ".py":
+        raise SimulationError(
+            f"only a script takes arguments, such as {request.arguments[0]!r}; change a job's settings with --set"
+        )
+    if request.files and path.suffix != ".py" and not path.is_dir():
+        raise SimulationError("--file applies only to a script or a Flower app; a job file lists its own files")
+    if (request.run_config or request.node_config) and not path.is_dir():
+        raise SimulationError("--run-config and --node-config apply only to a Flower app's folder")
+
+
+def _draft_script(request: Request, file: Path, first: SiteData) -> None:
+    arguments, script = list(request.arguments), request.job.resolve()
+    # Otherwise all sites would read the file that an argument names.
+    for path in {path.resolve() for _, path in request.data} - {first.path}:
+        arguments = [portable_argument(word, path, {}) for word in arguments]
+    preload(SCRIPT, script_sources(script, ()))
+    reserve_script_process("draft", script)
+    console.announce("draft")
+    try:
+        draft_script(script, file, first.path, arguments, files=request.files, name="simulation", runs_unedited=True)
+    except ScriptError as error:
+        raise SimulationError(f"with the data of {first.name}: {error}") from error
+
+
+def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:
+    from node.authoring.drafts.flower import DIFFERENCES, draft_flower
+
+    configs: dict[str, Any] = {"run_config": request.run_config, "node_config": request.node_config}
+    draft = draft_flower(request.job, file, data=sites[0].path, members=len(sites), files=request.files, **configs)
+    return [line for line in draft.differences if line not in DIFFERENCES]
+
+
+def _document(file: Path, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """The job file with the settings, and without the fields that name a real network's members."""
+    document = read_job_file(file)
+    for name, value in settings.items():
+        *tables, key = words = name.split(".")
+        if words[0] not in JobFile.model_fields:
+            advice = advice_for_unknown(words[0], document["recipe"], JobFile.model_fields)
+            advice = "it belongs in [aggregation]" if words[0] in AggregationTable.model_fields else advice
+            raise SimulationError(f"a job file has no setting `{words[0]}`; {advice}")
+        table = document
+        for word in tables:
+            if not isinstance(table := table.setdefault(word, {}), dict):
+                raise SimulationError(f"cannot set {name}, because `{word}` is not a table")
+        if value is None and key != "batch_rows":
+            table.pop(key, None)
+        else:
+            table[key] = value
+    return {
+        name: value
+        for name, value in check_document(file, document).items()
+        if name not in ("participants", "start_with")
+    }

@@ -1,0 +1,67 @@
+"""What the host prints while a job runs."""
+
+from collections.abc import Mapping
+
+from node.common.units import counted
+from node.ledger.contracts.training import JobView
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.simulation.console import say
+from node.simulation.jobs import Job
+from node.simulation.result import RoundScores, SiteShare, shown, table
+
+
+class Report:
+    """Prints the scores and the notes, and keeps the notes for the result."""
+
+    def __init__(self) -> None:
+        self.notes: list[str] = []
+
+    def note(self, site: str, text: str) -> None:
+        """Print a warning, which may be about one site."""
+        self.notes.append(f"{site}: {text}" if site else text)
+        say(f"note: {self.notes[-1]}")
+
+    def start(self, job: Job, view: JobView, shares: Mapping[str, SiteShare]) -> None:
+        """Print the sites, and what the job's protections do here."""
+        say(f"Simulating up to {counted(job.document['rounds'], 'round')} at {counted(len(shares), 'site')}.")
+        rows = [[name, f"{share.rows:,}", f"{share.weight:.3f}"] for name, share in shares.items()]
+        say(table([["site", "training rows", "weight"], *rows]))
+        if view.aggregation.secure and not view.exact:
+            self.note(
+                "", "Updates are clipped and dithered as in secure aggregation. The masks cancel, and are skipped."
+            )
+        if view.aggregation.is_robust:
+            self.note("", "The robust rule applies as in a job. All sites are honest.")
+        if view.privacy_cost is not None:
+            self.note(
+                "", "The noise is real and new in each run. No budget is charged, and the scores are not private."
+            )
+
+    def round(self, metric: str, scores: RoundScores) -> None:
+        """Print one round's line."""
+        if scores.scores:
+            title, values = f"{metric} {shown(scores.score)}", scores.scores
+        else:
+            title, values = "training loss" if scores.training_loss else "done", scores.training_loss
+        sites = ", ".join(f"{site} {shown(value)}" for site, value in values.items())
+        if scores.round or values:
+            say(f"round {scores.round}: {title}" + (f" ({sites})" if sites else ""))
+
+    def selection(self, job: Job, view: JobView, rounds: list[RoundScores], best: RoundScores) -> None:
+        """Explain a result that has no score, or not the best one."""
+        scored = {scores.round: scores.score for scores in rounds if scores.score is not None}
+        if not job.spec.holds_out:
+            advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
+            self.note("", f"The job has no validation rows. For scores, {advice}.")
+        elif not scored:
+            self.note("", f"No site could compute {job.spec.selection.name} on its validation rows.")
+        elif view.exact or view.privacy_cost is not None:
+            return
+        elif view.best is None:
+            self.note(
+                "",
+                f"The result is the last model, because no site would publish a score: that takes {REPORTED_ROWS_MIN} "
+                f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class.",
+            )
+        elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
+            self.note("", f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")

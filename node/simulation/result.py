@@ -1,0 +1,137 @@
+"""The result of a simulation, and its text and JSON forms."""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
+
+
+@dataclass(frozen=True, slots=True)
+class SiteShare:
+    """A site's part in the job."""
+
+    rows: int
+    """Its training rows."""
+    weight: float
+    """Its share of the average. Trees and robust rules treat all sites alike."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scores:
+    """One model's results on the sites' validation rows, unrounded."""
+
+    score: float | None
+    """The mean of `scores`, weighted by the sites' training rows."""
+    scores: dict[str, float]
+    """The job's metric, by site. A site is absent if it has none."""
+    metrics: dict[str, dict[str, float]]
+    """All metrics, by site and name."""
+
+    @staticmethod
+    def of(evaluations: Mapping[str, Evaluation], metric: str, sites: Mapping[str, SiteShare]) -> "Scores":
+        """Combine the sites' evaluations."""
+        metrics = {site: _numbers(evaluation) for site, evaluation in evaluations.items()}
+        scores = {site: values[metric] for site, values in metrics.items() if metric in values}
+        rows = sum(sites[site].rows for site in scores)
+        mean = sum(value * sites[site].rows for site, value in scores.items()) / rows if rows else None
+        return Scores(mean, scores, metrics)
+
+
+@dataclass(frozen=True, slots=True)
+class RoundScores(Scores):
+    """The results of the model after a round."""
+
+    round: int
+    """0 is the initial model. For trees, it counts boosting rounds."""
+    training_loss: dict[str, float]
+    """The loss that each site reported while it trained in this round."""
+
+
+@dataclass(frozen=True, slots=True)
+class Baselines:
+    """Models that were trained without federation, and evaluated on the same validation rows."""
+
+    local: dict[str, Scores]
+    """Each site's local-only model. A site is absent if it cannot train alone."""
+    centralized: Scores | None
+    """The model of all sites' training rows; only for tables."""
+
+
+@dataclass(frozen=True, slots=True)
+class Simulation:
+    """What `lepton.simulate` returns. Print it for a summary."""
+
+    metric: str
+    maximize: bool
+    sites: dict[str, SiteShare]
+    rounds: tuple[RoundScores, ...] = field(repr=False)
+    best: RoundScores
+    """The round of the model that a job would select."""
+    model: bytes = field(repr=False)
+    """That model's file, as a daemon stores it."""
+    notes: tuple[str, ...] = field(default=(), repr=False)
+    baselines: Baselines | None = field(default=None, repr=False)
+
+    @property
+    def score(self) -> float | None:
+        """The selected model's mean score, which a hyperparameter search optimizes. None without validation rows."""
+        return self.best.score
+
+    def to_json(self) -> dict[str, Any]:
+        """Everything but the model, as `lepton simulate --json` prints it."""
+        return {"score": self.score} | {name: value for name, value in asdict(self).items() if name != "model"}
+
+    def __str__(self) -> str:
+        title = f"Result: the model of round {self.best.round}"
+        if self.score is None:
+            return f"{title}."
+        columns: dict[str, list[float | None]] = {"federated": self._column(self.best)}
+        if self.baselines is not None:
+            local = self.baselines.local
+            own = {site: scores.scores[site] for site, scores in local.items() if site in scores.scores}
+            columns["local-only"] = [*map(own.get, self.sites), self._mean(own)]
+            everywhere = {site: one.score for site, one in local.items() if one.scores.keys() - {site} and one.score}
+            if everywhere:
+                columns["local-only, at all sites"] = [*map(everywhere.get, self.sites), self._mean(everywhere)]
+            if self.baselines.centralized is not None:
+                columns["centralized"] = self._column(self.baselines.centralized)
+        rows = [
+            [name, *map(shown, values)] for name, *values in zip([*self.sites, "mean"], *columns.values(), strict=True)
+        ]
+        direction = "higher" if self.maximize else "lower"
+        heading = f"{title}. Validation {self.metric} ({direction} is better):"
+        return f"{heading}\n{table([['site', *columns], *rows])}"
+
+    def _column(self, scores: Scores) -> list[float | None]:
+        return [*map(scores.scores.get, self.sites), scores.score]
+
+    def _mean(self, values: Mapping[str, float]) -> float | None:
+        """None unless it covers the same sites as the federated mean."""
+        if not values.keys() >= (sites := self.best.scores.keys()):
+            return None
+        rows = {site: self.sites[site].rows for site in sites}
+        return sum(values[site] * count for site, count in rows.items()) / sum(rows.values())
+
+
+def shown(value: float | None) -> str:
+    """A score, or a dash."""
+    return "-" if value is None else format_metric(value)
+
+
+def table(rows: Sequence[Sequence[str]]) -> str:
+    """Rows of text in aligned columns."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "\n".join(aligned(row, widths) for row in rows)
+
+
+def aligned(cells: Sequence[str], widths: Iterable[int]) -> str:
+    """One row: its name on the left, and its numbers on the right."""
+    padded = [cell.rjust(width) for cell, width in zip(cells, widths, strict=True)]
+    return "  ".join([cells[0].ljust(len(padded[0])), *padded[1:]])
+
+
+def _numbers(evaluation: Evaluation) -> dict[str, float]:
+    values = {name: evaluation.value_of(name) for name in (*BUILT_IN_METRICS, *evaluation.metrics)}
+    return {name: value for name, value in values.items() if value is not None and math.isfinite(value)}

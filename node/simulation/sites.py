@@ -1,0 +1,177 @@
+"""A simulated member: the daemon's learner and worker, and what an algorithm may use during a round."""
+
+import hashlib
+import os
+import sys
+import tempfile
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import BinaryIO, TypeVar, cast
+
+from node.base.types import Digest, OrgId
+from node.edge.telemetry.clock import SystemClock
+from node.engine.exchange import Watch
+from node.engine.training.heartbeat import Heartbeat
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
+from node.learning.worker import messages
+from node.learning.worker.launch import BACKEND_VARIABLE
+from node.learning.worker.learner import ProcessLearner
+from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
+from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
+from node.programs.extra_files import ExtraFiles
+from node.programs.framing import HEAD, cut_body, frame_head, read_head
+from node.simulation import console
+from node.simulation.jobs import Job
+from node.simulation.partition import SiteData
+from node.simulation.processes import end_process, reserve_script_process, run_in, start_process
+
+T = TypeVar("T")
+
+
+def site_environment(job: Job) -> dict[str, str]:
+    """The variables that a daemon sets for the job's worker."""
+    return {
+        BACKEND_VARIABLE: job.spec.family.backend,
+        DEVICE_VARIABLE: job.request.device,
+        THREADS_VARIABLE: str(job.request.threads),
+        FILES_VARIABLE: str(job.file.parent.absolute()),
+    }
+
+
+class SiteWorker:
+    """Implements `JobProcess`. Requests block, so that only one site runs at a time."""
+
+    busy = False
+    notes: tuple[str, ...] = ()
+
+    def __init__(self, speaker: str, job: Job, outputs: Path) -> None:
+        self._speaker, self._source = speaker, job.source
+        self._loaded: tuple[bytes, Path | None] | None = None
+        outputs.mkdir(parents=True, exist_ok=True)
+        arguments = (speaker, site_environment(job), outputs, job.spec.family.is_resident, job.script)
+        self._process = run_in(start_process(), speaker, _serve, *arguments)
+        self.process_id = self._process.pid
+
+    def worked_s(self) -> None:
+        return None
+
+    def has_loaded(self, preprocessing: bytes, data: Path) -> bool:
+        return self._loaded == (preprocessing, data)
+
+    async def call(
+        self,
+        request: AnyRequest,
+        parts: Sequence[bytes],
+        reply_type: type[FinalReply],
+        progress: Callable[[str], None],
+        data: Path | None = None,
+    ) -> tuple[FinalReply, list[bytes]]:
+        if isinstance(request, StatisticsRequest | StartRequest):
+            parts = [JobSpec.lenient(parts[0]).with_source(self._source), *parts[1:]]
+        console.announce(self._speaker)
+        try:
+            reply, body = self._exchange({**request.model_dump(), "data": data and str(data)}, parts, reply_type)
+        except (BrokenPipeError, EOFError) as error:
+            status = self._process.wait()
+            ending = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+            raise LearnerError(f"Its process {ending}. Its output may say why.") from error
+        if isinstance(reply, messages.ErrorReply):
+            raise LearnerError(f"{reply.reason} {reply.codes}".strip())
+        if isinstance(reply, messages.LoadReply):
+            self._loaded = (parts[0], data)
+        return reply, body
+
+    def _exchange(
+        self, header: dict[str, object], parts: Sequence[bytes], reply_type: type[FinalReply]
+    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+        requests = cast(BinaryIO, self._process.stdin)
+        requests.writelines([frame_head(header, parts), *parts])
+        requests.flush()
+        while True:
+            header_length, body_length = read_head(self._read(HEAD.size))
+            reply = messages.read_reply(self._read(header_length), body_length, reply_type)
+            if not isinstance(reply, messages.ProgressReply):
+                return reply, cut_body(reply.parts, self._read(body_length))
+
+    def _read(self, size: int) -> bytes:
+        if len(content := cast(BinaryIO, self._process.stdout).read(size)) < size:
+            raise EOFError
+        return content
+
+    async def close(self) -> None:
+        end_process(self._process)
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *_: object) -> None:
+        end_process(self._process)
+
+
+def _serve(speaker: str, environment: dict[str, str], outputs: Path, is_script: bool, script: Path | None) -> None:
+    os.environ.update(environment)
+    os.chdir(outputs)
+    if is_script:
+        reserve_script_process(speaker, script)
+    from node.learning.worker import process
+
+    del sys.argv[1:]
+    process.main()
+
+
+class SimulatedSite:
+    """Implements `Site`. Create it before any thread starts, because it forks."""
+
+    norm_max = None
+
+    def __init__(self, job: Job, data: SiteData, speaker: str, outputs: Path | None = None) -> None:
+        """`speaker` labels what it prints. `outputs` is its working directory, by default a temporary one."""
+        folder = Path(tempfile.mkdtemp())
+        self.org, self.data, self.speaker, self.models = OrgId(data.name), data, speaker, folder / "models"
+        self.outputs = outputs or folder / "outputs"
+        self.training_round = 0
+        self.evaluations: dict[int, Evaluation] = {}
+        self.losses: dict[int, float] = {}
+        self.warnings: list[str] = []
+        self._seed = job.request.seed
+        self.worker = SiteWorker(speaker, job, self.outputs)
+
+        async def read_as(_job: Digest) -> Sequence[str]:
+            return data.read_as
+
+        self.learner = ProcessLearner(
+            self.org,
+            split_key=data.split_key,
+            files=ExtraFiles([job.file.parent]),
+            source_of=lambda _digest: job.source,
+            participants_of=lambda _job: job.partitions or (self.org,),
+            rounds_of=lambda _job: job.proposal.terms.rounds,
+            models_of=lambda _job: self.models,
+            recipe_of=lambda _job: job.proposal.terms.recipe,
+            read_as_of=read_as,
+            remote=lambda _launch: self.worker,
+        )
+
+    async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
+        return self.data.path, await read(self.data.path)
+
+    def heartbeat(self, line: str) -> Heartbeat:
+        return Heartbeat(line, Watch(), SystemClock())
+
+    def secret(self, purpose: str) -> bytes:
+        # Nothing is secret here, and a run can be repeated.
+        return hashlib.sha256(f"{self._seed}/{self.org}/{self.training_round}/{purpose}".encode()).digest()
+
+    async def record_loss(self, loss: float) -> None:
+        self.losses[self.training_round] = loss
+
+    async def record_metrics(self, evaluation: Evaluation) -> None:
+        self.evaluations[self.training_round - 1] = evaluation
+
+    def log(self, line: str) -> None:
+        self.warnings.append(line)
+
+    def warn(self, notes: Sequence[str]) -> None:
+        self.warnings += [f"round {self.training_round}: {note}" for note in notes]
