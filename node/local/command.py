@@ -19,6 +19,7 @@ from node.app.folder.settings import Folder
 from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
 from node.common.terminal import plain_console
+from node.engine.training.missed_rounds import is_missed_round_note
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_files, program_output
 from node.local.drafted import keep_draft
@@ -38,7 +39,7 @@ from node.local.run import (
     watch,
 )
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
-from node.local.script import script_scenario, wait_for_scripts
+from node.local.script import score_lines, script_scenario, wait_for_scripts
 from node.local.signals import until_signalled
 from node.local.study import has_tables, start_study
 from node.local.trees import with_trees
@@ -155,6 +156,8 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                 study_note = await _start_study(cluster, scenario, shares)
             ended = await settle(cluster, job)
             await _say_ending(screen, cluster, job, ended, rounds)
+            for line in await score_lines(cluster, ended.statuses, job) if scenario.spec.family.is_resident else ():
+                screen.say(line)
             with (
                 program_output(root / "baselines.log", screen.say),
                 program_files(root / "baselines.outputs", screen.say),
@@ -187,6 +190,10 @@ async def _say_ending(screen: Screen, cluster: ProcessCluster, job: bytes, ended
         screen.say(f"Stopped early, after {counted(patience, 'round')} without improvement.")
     if ended.job["patience"] and not await has_scores(cluster, next(iter(ended.statuses)), job):
         screen.say(NO_EARLY_STOPPING)
+    async with cluster.client(next(iter(ended.statuses))) as client:
+        for note in (await client.job(job))["notes"]:
+            if is_missed_round_note(note, cluster.orgs):
+                screen.say(note)
 
 
 async def _start_study(cluster: ProcessCluster, scenario: Scenario, shares: list[Share]) -> str:

@@ -1,7 +1,7 @@
 """Runs a training script on a local network, for `lepton spawn --script`."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from node.local.plan import Scenario
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import POLL_S, observe
 from node.local.screen import print_line
+from node.ml.metrics import format_metric
 
 
 def script_scenario(
@@ -23,9 +24,23 @@ def script_scenario(
     """Draft the script's job, and print the draft's notes. See `drafted_scenario` and `draft_script`."""
 
     def draft(out: Path, first: Path, _members: int) -> None:
-        print_line(plain_console(), "\n".join(draft_script(script, out, first, arguments, files=files).notes))
+        drafted = draft_script(script, out, first, arguments, files=files, runs_unedited=True)
+        print_line(plain_console(), "\n".join(drafted.notes))
 
     return drafted_scenario(script.stem, draft, data, count)
+
+
+async def score_lines(cluster: ProcessCluster, orgs: Iterable[str], job: bytes) -> list[str]:
+    """Each member's own metrics of the job's result. Empty if the script evaluates nothing."""
+    lines, number = [], None
+    for org in sorted(orgs):
+        async with cluster.client(org) as client:
+            result = next((version for version in await client.models(job) if version["is_result"]), None)
+        if result is not None and (here := result["here"]) is not None:
+            metrics = ", ".join(f"{name} {format_metric(value)}" for name, value in here["metrics"].items())
+            lines.append(f"  {org}: {metrics}")
+            number = result["training_round"]
+    return lines and [f"Validation of the result, the model of round {number}:", *lines]
 
 
 async def wait_for_scripts(cluster: ProcessCluster, job: bytes) -> None:

@@ -127,12 +127,14 @@ def _data_rows(recipe: Recipe, translate: Translations) -> Iterator[Row]:
 
 
 def _training_rows(training: Training, translate: Translations) -> Iterator[Row]:
-    yield translate("Epochs per round"), str(training.epochs)
+    if training.epochs is not None:
+        yield translate("Epochs per round"), str(training.epochs)
     yield translate("Batch size"), str(training.batch_rows or translate("Full batch"))
     yield translate("Optimizer"), OPTIMIZERS[training.optimiser]
     yield translate("Learning rate"), f"{training.learning_rate:g}"
     # By their names in the job file, so that a new setting needs no entry here.
     optional = {name: field.default for name, field in Training.model_fields.items() if not field.is_required()}
+    del optional["epochs"]
     if changed := {name: value for name, default in optional.items() if (value := getattr(training, name)) != default}:
         yield translate("Other training settings"), _settings(changed)
 

@@ -1,5 +1,6 @@
 """`LightningCallback` against Lightning's own run of the same module."""
 
+import itertools
 from importlib import import_module
 
 import pytest
@@ -260,3 +261,55 @@ def test_validation_without_metrics_is_explained(start_job):
 
     with pytest.raises(ScriptError, match=r"Call `self\.log`"):
         fit(new_module(validation_step=lambda self, batch: None), lepton.LightningCallback())
+
+
+class Halving(pl.Callback):
+    def on_train_end(self, trainer, module):
+        module.layers[1].weight.data /= 2
+
+
+@pytest.mark.parametrize("callback", [Halving, getattr(pl.callbacks, "WeightAveraging", Halving)])
+def test_training_ends_with_the_global_model_whatever_a_callback_puts_in(callback, start_job, tmp_path, capsys):
+    states = fit(new_module()).states
+    start_job(states, [1, 2, 3, 4])
+
+    module = fit(new_module(), callback(), lepton.LightningCallback())
+    module.trainer.save_checkpoint(tmp_path / "last.ckpt")
+
+    assert_same(trainable(module), states[-1])
+    assert_same(dict(torch.load(tmp_path / "last.ckpt")["state_dict"]), states[-1])
+    assert "the global model" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("order", ["uninterrupted", "restarted", "ended early"])
+@pytest.mark.parametrize(("name", "data"), [("lightning.pytorch", TRAIN), ("pytorch_lightning", Stream())])
+def test_rounds_of_fixed_steps_continue_through_the_data(name, data, order, start_job):
+    class Cycle:
+        """Epochs of three steps, each of two batches."""
+
+        def __init__(self):
+            self.batches = itertools.cycle(DataLoader(TRAIN, 8))
+
+        def __len__(self):
+            return 6
+
+        def __iter__(self):
+            return itertools.islice(self.batches, 6)
+
+    package = import_module(name)
+    original = fit(new_module(package), package=package, loaders=[Cycle()])
+    worker = start_job(original.states, ORDERS[order])
+    callback = lepton.LightningCallback(steps_per_round=3, examples=None if data is TRAIN else 40)
+
+    module = fit(new_module(package), callback, package=package, loaders=[DataLoader(data, 8)])
+
+    worker.assert_reproduces_states()
+    assert module.positions == [(number - 1, 3 * (number - 1)) for number in worker.numbers]
+    assert (worker.facts["examples"], worker.facts["default"]) == (40, 4)
+
+
+def test_steps_per_round_excludes_another_limit(start_job):
+    start_job(fit(new_module()).states, [1])
+
+    with pytest.raises(ScriptError, match="both set the length of a round"):
+        fit(new_module(), lepton.LightningCallback(steps_per_round=2), limit_train_batches=3)

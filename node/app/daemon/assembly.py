@@ -29,6 +29,7 @@ from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
+from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import StudyRecords
@@ -61,6 +62,7 @@ from node.ledger.contracts.membership import Present
 from node.ledger.contracts.training import TRAINING, JobTerms
 from node.ledger.contracts.training import job as training_job
 from node.operator import OperatorRefusal
+from node.programs.output import printable
 
 SUBMIT_WAIT_S = 60.0
 """How long tasks wait for a transaction's block before checking the ledger again."""
@@ -150,6 +152,9 @@ class MemberNode(LedgerNode):
             models_kept=self._settings.models.keep,
             algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
             stop_of=self._gate.job_stop,
+            job_log=lambda id_, line: job_logs(self._folder).append(
+                id_.hex(), [printable(f"lepton: {line}")], learner.stage_of(id_)
+            ),
         )
         self._assemble_studies(entropy, rows, records, study_data)
         self.renewal = Renewal(

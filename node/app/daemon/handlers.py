@@ -28,6 +28,7 @@ from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt
 from node.engine.training import TrainingEngine
+from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.transfer import TransferEngine
 from node.learning.spec.job import JobSpec
 from node.learning.worker.device_check import DeviceCheck
@@ -119,7 +120,7 @@ class Backend:
         job = self._require_job(training, job_id)
         details: shapes.Job = {
             **self._job_json(job, queue),
-            "notes": list(self._approvals.notes(job)),
+            "notes": [*self._approvals.notes(job), *missed_round_notes(training, job)],
             "figures": read_figures(training, job, self._training.results.metrics(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.lenient(job.terms.recipe).as_json(),

@@ -12,7 +12,7 @@ from typing import Final
 
 from node.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
-from node.authoring.drafts.program import DraftFiles, comment, to_toml
+from node.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
 from node.base.file_limits import OversizedError
@@ -105,7 +105,7 @@ def draft_flower(
         draft = FlowerDraft(server["strategy"], server["rounds"], paths.program, shared, tuple(differences))
         title = name or str(project.get("name", app.name))
         text = _job_text(draft, server["settings"], aggregation, paths, title, purpose or _purpose(project) or title)
-        paths.write(text, program, Path(request["arrays"]))
+        paths.write(text, program, Path(request["arrays"]), [app / name for name in sources])
     return draft
 
 
@@ -201,6 +201,7 @@ def _job_text(
         f"\nname = {to_toml(name)}",
         f"purpose = {to_toml(purpose)}",
         f"rounds = {draft.rounds}",
+        DEADLINE_LINE,
         "\n[aggregation]",
         *(f"{key} = {json.dumps(value)}" for key, value in aggregation.items()),
         "\n[recipe]",

@@ -5,13 +5,14 @@ import os
 import re
 import shutil
 import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
+from node.authoring.files.draft_origins import write_origins
 from node.authoring.files.program_table import expand_files
 from node.base.errors import ExplainedError
 from node.base.output_links import require_no_output_link
@@ -22,6 +23,7 @@ from node.programs.extra_files import digest_of, is_code
 
 HEADER: Final = "# Drafted from "
 """How every drafted job file begins."""
+DEADLINE_LINE: Final = "deadline_ms = 30000  # a member may wait 90 s, such as for storage"
 
 
 class DraftFilesError(ExplainedError):
@@ -72,10 +74,11 @@ class DraftFiles:
             f"config = {{ {', '.join(f'{key} = {to_toml(value)}' for key, value in settings.items())} }}\n"
         )
 
-    def write(self, job_text: str, sources: Mapping[str, str], arrays: Path) -> None:
+    def write(self, job_text: str, sources: Mapping[str, str], arrays: Path, origins: Iterable[Path] = ()) -> None:
         """Write the draft, with a copy of the file `arrays`. Raises `ExplainedError`, `OSError`.
 
         `job_text` begins with `HEADER`. `sources` are the program's texts by path, including `SINGLE_FILE`.
+        `origins` are the user's files that they are copies of.
         """
         assert job_text.startswith(HEADER), "a later draft must recognize this one"
         texts = files_in(pack(SINGLE_FILE, sources))
@@ -90,7 +93,7 @@ class DraftFiles:
         links = [self.job.with_name(name) for name in self.extra if not self.job.with_name(name).exists()]
         for link in links:
             link.symlink_to(self.extra[link.name])
-        written = [*(self.program / name for name in texts), self.arrays, *links]
+        written = [*(self.program / name for name in texts), self.arrays, *links, write_origins(self.program, origins)]
         self._manifest.write_text(json.dumps({self._name(path): _fingerprint(path) for path in written}, indent=2))
         self.job.write_bytes(job_bytes)
 

@@ -8,16 +8,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from node.authoring.drafts.program import HEADER, DraftFiles, comment, to_toml
-from node.authoring.drafts.script_sources import requirements_of, script_sources
+from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script.environment import ScriptError
-from node.learning.script.layout import DATA_PLACEHOLDER, LAYOUT_FILE, SCRIPT_FOLDER
+from node.learning.script.layout import (
+    DATA_PLACEHOLDER,
+    LAYOUT_FILE,
+    SCRIPT_FOLDER,
+    VERSION,
+    VERSION_SETTING,
+    WORKING_FILES_SETTING,
+)
 from node.learning.script.process import Introduction, ScriptProcess, link_files
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
-from node.programs.bundle import SINGLE_FILE
+from node.programs.bundle import SINGLE_FILE, read_text
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
 
@@ -48,6 +55,18 @@ class ScriptDraft:
     notes: tuple[str, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class _Run:
+    """What a script showed up to its first evaluation."""
+
+    facts: Introduction
+    initial: bytes
+    metrics: dict[str, float]
+    loaded: list[Path]
+    """The files of the modules that it imported."""
+    read: set[Path]
+
+
 def draft_script(
     script: Path,
     out: Path,
@@ -58,37 +77,40 @@ def draft_script(
     force: bool = False,
     name: str = "",
     purpose: str = "",
+    runs_unedited: bool = False,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
-    This runs the script without a sandbox, up to its loop, and evaluates the initial model.
+    This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
+    job without an evident metric selects no best model, instead of asking the user to name one.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
-    draft = DraftFiles.plan(out, files=files, data=data, force=force)
+    draft = DraftFiles.plan(out, files=[path for path in files if not has_code(path)], data=data, force=force)
     script, data = script.resolve(), data.resolve()
-    words = [portable_argument(word, data, draft.extra) for word in arguments]
+    code = opened_code(script, arguments, filter(has_code, files), data)
+    words = [portable_argument(word, data, {**code, **draft.extra}) for word in arguments]
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
-        (folder := Path(scratch, "outputs")).mkdir()
-        link_files({name: str(path) for name, path in draft.extra.items()}, folder)
-        environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-        process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": scratch}, folder)
-        try:
-            _, (initial, modules) = process.call({"do": "initial"})
-            reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
-        finally:
-            process.stop()
-        facts, loaded = process.introduction, [Path(file) for file in os.fsdecode(modules).split("\n")]
-        sources = script_sources(script, loaded)
+        run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+        # An extra file from elsewhere appears next to the script, not where the script has read it.
+        facts, known = run.facts, [data, *(path for path in draft.extra.values() if script.parent in path.parents)]
+        known += code.values()
+        sources = script_sources(script, [*run.loaded, *code.values()])
+        requirements = requirements_of(sources, run.loaded)
+        unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
+        configs, unsent = read_by_script(script, sources, unknown)
+        origins = {path: script.parent / path for path in (*sources, *configs)} | code
+        sources = {path: read_text(origin) for path, origin in sorted(origins.items())}
         program = {
             SINGLE_FILE: _ENTRY,
             LAYOUT_FILE: facts.layout.encode(),
-            "requirements.txt": "\n".join(requirements_of(sources, loaded)),
-            **{f"{SCRIPT_FOLDER}/{path}": text for path, text in sources.items()},
+            "requirements.txt": "\n".join(requirements),
+            **{os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in sources.items()},
         }
-        recipe, metric_note = _recipe_lines(facts, dict(reply["metrics"]))
-        notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts))
+        recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
+        notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts), *_file_notes(configs, unsent))
         title = name or script.stem
+        config = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
         lines = [
             *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
             *(line for note in notes for line in comment(note, "- ")),
@@ -98,14 +120,31 @@ def draft_script(
                 "After you change the script, or an argument that affects that model, draft it again with --force."
             ),
             f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
+            DEADLINE_LINE,
             '\n[aggregation]\nsecure = "auto"',
             "\n[recipe]",
             *recipe,
-            f"\n{draft.model_table(script=script.name, arguments=words)}",
+            f"\n{draft.model_table(script=script.name, arguments=words, **config)}",
         ]
-        (arrays := Path(scratch, "initial")).write_bytes(initial)
-        draft.write("\n".join(lines), program, arrays)
+        (arrays := Path(scratch, "initial")).write_bytes(run.initial)
+        draft.write("\n".join(lines), program, arrays, origins.values())
     return ScriptDraft(facts.default, draft.program, tuple(sources), tuple(words), notes)
+
+
+def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
+    (folder := scratch / "outputs").mkdir()
+    link_files({name: str(path) for name, path in files.items()}, folder)
+    environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
+    process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": str(scratch)}, folder)
+    try:
+        _, (initial, modules) = process.call({"do": "initial"})
+        reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
+        _, (read,) = process.call({"do": "read-files"})
+    finally:
+        process.stop()
+    loaded = [Path(file) for file in os.fsdecode(modules).split("\n")]
+    opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
+    return _Run(process.introduction, initial, dict(reply["metrics"]), loaded, opened)
 
 
 def portable_argument(word: str, data: Path, extra: Mapping[str, Path]) -> str:
@@ -120,7 +159,9 @@ def portable_argument(word: str, data: Path, extra: Mapping[str, Path]) -> str:
     return word
 
 
-def _recipe_lines(facts: Introduction, metrics: Mapping[str, float]) -> tuple[list[str], str]:
+def _recipe_lines(
+    facts: Introduction, metrics: Mapping[str, float], *, runs_unedited: bool = False
+) -> tuple[list[str], str]:
     """The lines of `[recipe]`, and a note on the job's result."""
     if not facts.evaluates:
         return ["held_out = false"], "The script passes no `evaluate`, so the job's result is the last round's model."
@@ -134,6 +175,12 @@ def _recipe_lines(facts: Introduction, metrics: Mapping[str, float]) -> tuple[li
             lines.append(f'metric = {{ name = {to_toml(names[0])}, direction = "{direction}" }}')
             best = "highest" if direction == "maximize" else "lowest"
             return lines, f"The job's result is the model with the {best} `{names[0]}`."
+    if runs_unedited:
+        return ["held_out = false"], (
+            f"Lepton cannot tell whether higher or lower is better for {_listed(list(metrics))}, so the result is the "
+            "last round's model, and the scores are only in the script's output. To select the best model, return a "
+            "`loss` from `evaluate`, or run `lepton job new --script` and set `metric` in the job file."
+        )
     return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
 
 
@@ -157,6 +204,15 @@ def _publishing_notes(facts: Introduction) -> list[str]:
         f"A member publishes its metric only if `validation_examples` is at least {REPORTED_ROWS_MIN}; yours is "
         f"{facts.validation_examples or 'not given'}. If no member does, the result is the last round's model."
     ]
+
+
+def _file_notes(configs: Sequence[str], unsent: Sequence[str]) -> list[str]:
+    notes = []
+    if configs:
+        notes.append(f"The participants receive the configs that Hydra read: {_listed(configs)}.")
+    if unsent:
+        notes.append(f"The script read {_listed(unsent)}, which the job will lack. Give what it needs with --file.")
+    return notes
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -9,7 +9,7 @@ from node.authoring.files.about_table import AboutTable
 from node.learning.spec.columns import CHECKBOX_SINCE
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import Recipe, Training
+from node.learning.spec.recipe import STEPS_SINCE, Recipe, Training
 from node.learning.spec.trees import Trees
 
 
@@ -49,6 +49,11 @@ class JobForm:
                 f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "
                 f"has {protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
                 'lepton data convert (type = "checkbox")'
+            )
+        if recipe.training.steps_per_round is not None and protocol < STEPS_SINCE:
+            return (
+                f"`steps_per_round` needs protocol version {STEPS_SINCE}, but the network has {protocol}. Run "
+                "`lepton network upgrade`, or use `epochs`"
             )
         return ""
 

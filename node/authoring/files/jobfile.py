@@ -21,6 +21,7 @@ from pydantic_core import PydanticCustomError
 
 from node.authoring.files import protection_tables as tables
 from node.authoring.files.about_table import TOO_NEW, AboutTable
+from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
 from node.authoring.files.program_table import ProgramTable
@@ -216,6 +217,8 @@ class JobFile(StrictModel):
             raise JobFileError(("" if is_file_valid else f"{file}: ") + explain_fields(cls, error)) from error
         if parsed.patience is not None and not JobSpec.from_json(parsed.recipe).holds_out:
             warn(f"{file}: `patience` has no effect without validation rows; set held_out = true in [recipe]")
+        if parsed.family.owns_loop and (warning := stale_warning(file, parsed.recipe)):
+            warn(warning)
         if parsed.family.owns_loop and parsed.recipe.get("training", UNUSED_TRAINING) != UNUSED_TRAINING:
             warn(f"{file}: [recipe.training] has no effect, because the program has its own training loop; remove it")
         return parsed

@@ -49,6 +49,7 @@ from node.engine.training.files import MODELS_KEPT, TrainingFiles
 from node.engine.training.isolation import JobTasks
 from node.engine.training.jobs import OwnJobs
 from node.engine.training.loading import Loader
+from node.engine.training.missed_rounds import MissedRounds
 from node.engine.training.models import Models
 from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.report import Report
@@ -107,13 +108,14 @@ class TrainingEngine(Capability):
         models_kept: int = MODELS_KEPT,
         algorithms: Registry = ALGORITHMS,
         stop_of: StopOf = lambda _job: None,
+        job_log: Callable[[Digest, str], None] = lambda _job, _line: None,
     ) -> None:
         """Set up the engine.
 
         - `on_work_done` is called after each work item, when requests that were refused may now be served.
         - `members` returns the network's current members.
         - `models` and `inputs` are the folders for model files and encrypted updates.
-        - `log` receives one-line messages for the operator.
+        - `log` receives one-line messages for the operator, and `job_log` those for a job's own log.
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
         - `stop_of` returns why this member's consent to a job no longer holds.
         """
@@ -132,7 +134,7 @@ class TrainingEngine(Capability):
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
         self._stop_of = stop_of
-        services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms)
+        services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms, job_log)
         self._algorithm = services.algorithm
         self._models = Models(services, self._stay_out)
         self._starts = StartFiles(services, models, self._tasks, on_work_done)
@@ -150,6 +152,7 @@ class TrainingEngine(Capability):
         self._retention = ModelRetention(services, self._models)
         self.results = Results(services, self._retention)
         self.failures = Failures()
+        self._missed = MissedRounds(org, services.log_job)
         self._schedule: deque[ScheduleInput] = deque()
         self._ready = asyncio.Event()
         self._behind = behind
@@ -333,6 +336,7 @@ class TrainingEngine(Capability):
                     self._tasks.spawn(job_view.id, self._cleanup.release, job_view.id)
                 continue
             self.failures.follow(job_view)
+            self._missed.follow(view(self._state, CONTRACT), job_view, self._report.round_errors)
             was_running = self._jobs.views.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs.views[job_view.id] = job_view

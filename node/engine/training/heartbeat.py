@@ -22,10 +22,11 @@ class Heartbeat:
         worked_s: Callable[[], float | None] = lambda: None,
         quiet_ms: int = STEP_MS_MAX,
         must_wait: Callable[[], bool] = lambda: False,
+        step_ms_max: float = STEP_MS_MAX,
     ) -> None:
         """`worked_s` returns the worker process's CPU time. Heartbeats stop if it is unchanged for `quiet_ms`.
 
-        While `must_wait()` is true, neither that limit nor `STEP_MS_MAX` applies.
+        While `must_wait()` is true, neither that limit nor `step_ms_max` applies.
         """
         self._line = line
         self._watch = watch
@@ -33,6 +34,7 @@ class Heartbeat:
         self._worked_s = worked_s
         self._quiet_ms = quiet_ms
         self._must_wait = must_wait
+        self._step_ms_max = step_ms_max
         self._since_ms = clock.now().mono_ms
 
     def line(self, line: str) -> None:
@@ -56,7 +58,7 @@ class Heartbeat:
         previous_cpu_s: float | None = None
         active_at_ms = self._since_ms
         while True:
-            until_ms = min(self._since_ms + STEP_MS_MAX, max(active_at_ms, self._since_ms) + self._quiet_ms)
+            until_ms = min(self._since_ms + self._step_ms_max, max(active_at_ms, self._since_ms) + self._quiet_ms)
             if self._clock.now().mono_ms < until_ms or self._must_wait():
                 self._watch.waiting(self._line)
             await asyncio.sleep(BEAT_S)

@@ -18,6 +18,8 @@ class Report:
         self.loss: float | None = None
         self.losses: dict[int, float] = {}
         self.error = ""
+        self.round_errors: dict[tuple[Digest, int], str] = {}
+        """Why this member could not train in recent rounds, by job and round."""
         self.notes: tuple[str, ...] = ()
         self.progress: dict[OrgId, str] = {}
         """Each member's last progress report in the current round."""
@@ -43,6 +45,12 @@ class Report:
         self.loss = self.losses[training_round] = loss
         if len(self.losses) > LOSSES_KEPT_MAX:
             del self.losses[next(iter(self.losses))]
+
+    def on_round_error(self, job: Digest, training_round: int, error: str) -> None:
+        """Record why this member has no update for a round."""
+        self.round_errors[job, training_round] = error
+        if len(self.round_errors) > LOSSES_KEPT_MAX:
+            del self.round_errors[next(iter(self.round_errors))]
 
     def on_notes(self, notes: Sequence[str]) -> None:
         """Replace the notes on the data, and log them."""

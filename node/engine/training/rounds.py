@@ -209,6 +209,7 @@ class Rounds:
         is_changed = running.view is None or running.view.own is not ledger_view.own
         if is_changed and (why := why_sitting_out(ledger_view, running.data.own_input)):
             self._services.log(why)
+            self._report.on_round_error(*key, why)
         running.view = ledger_view
         self._step(key, ledger_view)
         if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
@@ -355,5 +356,6 @@ class Rounds:
         name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()
         self._services.log(f"round {key[1]}, {name} failed: {reason}")
         if isinstance(work, Train | Prepare):
+            self._report.on_round_error(*key, reason)
             self._notify_scheduler(JobFailed(key[0]))
         self._put(key, WorkFailed(work, reason))

@@ -1,6 +1,7 @@
 """An algorithm's access to this member's data, secrets and reports during one step."""
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -9,11 +10,12 @@ from typing import Protocol, TypeVar
 
 from node.base.types import Digest, OrgId
 from node.core.scheduling import retry_after_ms
-from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.report import Report
 from node.engine.training.secure.holding import secure_round
 from node.engine.training.step import Services, Step
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
@@ -23,6 +25,10 @@ T = TypeVar("T")
 POLL_S = 0.1
 DATA_WAIT_MS_MAX = 1_800_000
 """How long a round that would fail without this member waits for this member's data."""
+
+
+class DataUnavailable(LearnerError):
+    """The job's data cannot be had, and the round has waited for it as long as it should."""
 
 
 class Rows(Protocol):
@@ -70,17 +76,22 @@ class LocalSite:
         until_ms = clock.now().mono_ms + DATA_WAIT_MS_MAX
 
         def must_wait() -> bool:
-            """Whether too few others have committed, so that dropping this member could fail the job."""
-            record = step.record if step.running.view is None else step.running.view.round
-            is_needed = len(record.commitments) < step.job.terms.minimum and not step.job.is_evaluating
-            return is_needed and clock.now().mono_ms < until_ms
+            return self.is_needed() and clock.now().mono_ms < until_ms
 
         async with self.services.heartbeat("loading its data", step, must_wait):
             data = await self._data_file(must_wait)
             return data, await self.loader.run(step.job.id, partial(read, data))
 
     def heartbeat(self, line: str) -> Heartbeat:
-        return self.services.heartbeat(line, self.step)
+        # A program's own loop reports no steps. The others limit how long they wait for a straggler.
+        has_steps = self.step.job.exact or not JobSpec.lenient(self.step.job.terms.recipe).family.owns_loop
+        return self.services.heartbeat(line, self.step, step_ms_max=STEP_MS_MAX if has_steps else math.inf)
+
+    def is_needed(self) -> bool:
+        """Whether too few others have committed, so that dropping this member could fail the job."""
+        step = self.step
+        record = step.record if step.running.view is None else step.running.view.round
+        return len(record.commitments) < step.job.terms.minimum and not step.job.is_evaluating
 
     def secret(self, purpose: str) -> bytes:
         return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)
@@ -115,7 +126,7 @@ class LocalSite:
                 while must_wait() and clock.now().mono_ms < retry_ms:  # noqa: ASYNC110 no event marks a commit
                     await asyncio.sleep(POLL_S)
                 if not must_wait():
-                    raise
+                    raise DataUnavailable(str(error)) from error
             else:
                 if failures:
                     self.report.on_data_error("")

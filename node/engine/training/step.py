@@ -12,7 +12,7 @@ from node.engine.training.algorithms import Registry, algorithm_of
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import TrainingFiles
-from node.engine.training.heartbeat import Heartbeat
+from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest
 from node.engine.training.round_data import RunningRound
 from node.ledger.contracts.training import JobView, TrainingRound
@@ -50,6 +50,12 @@ class Services:
     egress: EgressPolicy
     log: Callable[[str], None]
     algorithms: Registry
+    job_log: Callable[[Digest, str], None]
+
+    def log_job(self, job: Digest, line: str) -> None:
+        """Write a line to the daemon's log, and to the one that `lepton job logs` shows."""
+        self.log(line)
+        self.job_log(job, line)
 
     def algorithm(self, job: JobView) -> Algorithm:
         """The job's algorithm. Raises `LearnerError` if it is unknown, or rejects the job's terms."""
@@ -66,10 +72,13 @@ class Services:
         except CorruptSources as error:
             raise LearnerError(str(error)) from error
 
-    def heartbeat(self, line: str, step: Step, must_wait: Callable[[], bool] = lambda: False) -> Heartbeat:
+    def heartbeat(
+        self, line: str, step: Step, must_wait: Callable[[], bool] = lambda: False, step_ms_max: float = STEP_MS_MAX
+    ) -> Heartbeat:
         """Announces progress for as long as the learner uses CPU time."""
+        worked_s = partial(self.learner.worked_s, step.job.id)
         quiet_ms = QUIET_DEADLINES * step.job.terms.progress_deadline_ms
-        return Heartbeat(line, step.watch, self.clock, partial(self.learner.worked_s, step.job.id), quiet_ms, must_wait)
+        return Heartbeat(line, step.watch, self.clock, worked_s, quiet_ms, must_wait, step_ms_max)
 
     def making_model(self, line: str, step: Step) -> Heartbeat:
         """Keeps the next round waiting for this step's model, which it would otherwise download after one deadline."""

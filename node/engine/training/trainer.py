@@ -1,24 +1,31 @@
 """This member's input to a round: has the algorithm compute it, then masks, commits to and stores it."""
 
 import asyncio
+from itertools import count
+from typing import Final
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
 from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
+from node.core.scheduling import retry_after_ms
+from node.engine.training.algorithms.interface import State
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.models import Models
 from node.engine.training.report import Report
 from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
-from node.engine.training.site import LocalSite, Rows
+from node.engine.training.site import DataUnavailable, LocalSite, Rows
 from node.engine.training.step import Services, Step, leaves_request
 from node.engine.training.updates import OwnUpdate
 from node.ledger.contracts.training import plan_ranges
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
 from node.ml.ports import LearnerError
+
+ATTEMPTS_MAX: Final = 3
+"""How often a member tries to train in a round that could fail without it."""
 
 
 class Trainer:
@@ -96,7 +103,7 @@ class Trainer:
         weights = [algorithm.weight(org) for org in step.record.cohort]
         if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
-        contribution = await algorithm.contribute(base.state, step.record, site)
+        contribution = await self._contribute_with_retries(base.state, site)
         weight = algorithm.weight(self._services.org)
         async with Heartbeat("storing its update", step.watch, self._services.clock):
             own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
@@ -104,6 +111,24 @@ class Trainer:
         if own.encoded.clipped and not step.job.aggregation.max_update_billionths:
             site.warn([_clipping_note(own)])
         return own
+
+    async def _contribute_with_retries(self, state: State, site: LocalSite) -> Contribution:
+        """Try again while the round needs this member. Other jobs wait for it anyway, or have their own retries."""
+        job, record, attempts = site.step.job, site.step.record, count(1)
+        while True:
+            try:
+                return await self._services.algorithm(job).contribute(state, record, site)
+            except LearnerError as error:
+                attempt, is_final = next(attempts), job.exact or job.waits or isinstance(error, DataUnavailable)
+                if is_final or attempt == ATTEMPTS_MAX or not site.is_needed():
+                    raise
+                self._services.log_job(
+                    job.id,
+                    f"Round {record.training_round} failed in attempt {attempt} of {ATTEMPTS_MAX}, and is retried "
+                    f"because the job needs this member: {error}",
+                )
+            async with Heartbeat("retrying", site.step.watch, self._services.clock):
+                await asyncio.sleep(retry_after_ms(attempt) / 1000)
 
     def _store_update(
         self, step: Step, layout: Layout, contribution: Contribution, seed: bytes, weight: int

@@ -4,6 +4,7 @@ import hashlib
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
@@ -107,7 +108,7 @@ class _Reader:
 
 
 class Batches(_Reader):
-    """The training batches of one round."""
+    """The training batches of one round. With `steps_per_round`, they are numbered as a single epoch."""
 
     def __init__(
         self,
@@ -127,7 +128,14 @@ class Batches(_Reader):
         super().__init__(recipe, features, labels, weights, device)
         self._training = recipe.training
         self.rows_min = rows_min
+        self.epochs, self._steps = recipe.training.epochs or 1, None
         self._orders = batches_of(seed, self.rows, recipe.training.batch_rows, rows_min)
+        if (steps := recipe.training.steps_per_round) is not None:
+            self._steps = range(rounds_before * steps, (rounds_before + 1) * steps)
+            self._orders = map(
+                partial(_batches_in, seed, self.rows, self._training.batch_rows, rows_min),
+                itertools.repeat(self._steps),
+            )
         self._progress = progress
         self.has_own_collate = isinstance(features, Examples) and features.has_own_collate
         self.has_own_order = isinstance(features, Examples) and features.loader is not None
@@ -135,17 +143,20 @@ class Batches(_Reader):
         if isinstance(features, Examples) and features.loader is not None:
             rows = self._training.batch_rows and max(self._training.batch_rows, rows_min)
             batching = Batching(rows, avoids_single=has_batch_norm)
-            self._own = OwnEpochs(features, batching, rounds_before * self._training.epochs)
+            self._own = OwnEpochs(features, batching, rounds_before * (self._training.epochs or 0))
 
     def epoch(self, number: int) -> Iterator[tuple[Indices, Batch]]:
         """Yield one epoch, with the row indices of each batch. A program's `collate` may have reordered its rows."""
         if self._own is None:
             return self.read(number, self.draw(number))
-        return self._with_progress(number, self._finish(self._split(self._own.read(number))))
+        own = self._own.read(number) if self._steps is None else self._own.read_steps(self._steps)
+        return self._with_progress(number, self._finish(self._split(own)))
 
     def draw(self, number: int) -> list[Indices]:
         """Return the row indices of each batch of the next epoch, which is epoch `number`. Raises `ProgramError`."""
-        return next(self._orders) if self._own is None else self._own.draw(number)
+        if self._own is None:
+            return next(self._orders)
+        return self._own.draw(number) if self._steps is None else self._own.draw_steps(self._steps)
 
     def read(self, number: int, batches: Sequence[Indices]) -> Iterator[tuple[Indices, Batch]]:
         """Yield these batches as epoch `number`."""
@@ -156,7 +167,7 @@ class Batches(_Reader):
     def sample(self) -> Batch:
         """Read one batch, without advancing a program's sampler or persistent workers."""
         if self._own is None or not isinstance(self._features, Examples):
-            return next(self.epoch(self._training.epochs))[1]
+            return next(self.epoch(self.epochs))[1]
         return next(self._finish(self._split(self._features.in_order(self._training.batch_rows or self.rows))))[1]
 
     def chunks(self, number: int, rows_max: int, order: torch.Tensor | None = None) -> Iterator[torch.Tensor]:
@@ -169,7 +180,7 @@ class Batches(_Reader):
         return batch
 
     def _with_progress(self, number: int, batches: Iterable[T]) -> Iterator[T]:
-        line, reported_s = f"epoch {number} of {self._training.epochs}", time.monotonic()
+        line, reported_s = f"epoch {number} of {self.epochs}", time.monotonic()
         for batch in batches:
             yield batch
             if time.monotonic() - reported_s > _PROGRESS_INTERVAL_S:
@@ -179,15 +190,17 @@ class Batches(_Reader):
 
     def __iter__(self) -> Iterator[Any]:
         """Yield the batches of all epochs. A program's `train` iterates over this."""
-        for number in range(1, self._training.epochs + 1):
+        for number in range(1, self.epochs + 1):
             for _, batch in self.epoch(number):
                 yield batch.for_program
 
     def __len__(self) -> int:
         """Number of steps across all epochs, for learning rate schedulers."""
+        if self._steps is not None:
+            return len(self._steps)
         if self._own is not None:
-            return self._own.count(self._training.epochs)
-        return self._training.epochs * len(next(batches_of("", self.rows, self._training.batch_rows, self.rows_min)))
+            return self._own.count(self.epochs)
+        return self.epochs * len(next(batches_of("", self.rows, self._training.batch_rows, self.rows_min)))
 
 
 class ValidationBatches(_Reader):
@@ -259,6 +272,16 @@ def inputs_by_row(
     """Like `inputs_in_order`, but the rows are certain to be in order: a program's `collate` gets one at a time."""
     is_single = isinstance(features, Examples) and features.has_own_collate
     return inputs_in_order(recipe, features, device, 1 if is_single else batch_rows)
+
+
+def _batches_in(seed: str, rows: int, batch_rows: int | None, rows_min: int, steps: range) -> list[Indices]:
+    """The batches of these steps in an endless sequence of epochs. Each epoch has its own seed, so none is replayed."""
+    length = len(next(batches_of("", rows, batch_rows, rows_min)))
+    epochs = range(steps.start // length, (steps.stop - 1) // length + 1)
+    if length == 1:
+        return [np.arange(rows)] * len(steps)
+    batches = [batch for epoch in epochs for batch in next(batches_of(f"{seed} {epoch}", rows, batch_rows, rows_min))]
+    return batches[steps.start % length :][: len(steps)]
 
 
 def batches_of(

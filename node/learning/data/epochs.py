@@ -1,8 +1,9 @@
 """Training epochs that follow the program's own order: that of its `DataLoader`, or of its stream."""
 
-from collections.abc import Iterator, Sequence
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 
@@ -13,6 +14,8 @@ from node.learning.data.sampling import Batching
 from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import wrap_program_errors
+
+T = TypeVar("T")
 
 
 class OwnEpochs:
@@ -55,6 +58,23 @@ class OwnEpochs:
     def read_batches(self, batches: Sequence[Indices]) -> Iterator[tuple[Indices, Any]]:
         """Read the batches at these positions with the loader's workers."""
         return self._read(self._replay(batches))
+
+    def read_steps(self, steps: range) -> Iterator[tuple[Indices, Any]]:
+        """Like `read`, for these steps in the endless sequence of epochs."""
+        if self._examples.is_stream:
+            return self._steps_of(self.read, steps)
+        return self.read_batches(self.draw_steps(steps))
+
+    def draw_steps(self, steps: range) -> list[Indices]:
+        """Like `draw`, for these steps in the endless sequence of epochs."""
+        return list(self._steps_of(self.draw, steps))
+
+    def _steps_of(self, epoch: Callable[[int], Iterable[T]], steps: range) -> Iterator[T]:
+        if not (length := self.count(1)):
+            raise self._empty_error()
+        before, skipped = divmod(steps.start, length)
+        batches = itertools.chain.from_iterable(map(epoch, itertools.count(before + 1)))
+        return itertools.islice(batches, skipped, skipped + len(steps))
 
     def count(self, epochs: int) -> int:
         """The number of batches in the first `epochs` epochs."""

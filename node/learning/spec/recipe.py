@@ -52,6 +52,8 @@ PARAMETERS_MAX: Final = 2**28
 StartVersion = Literal[1, 2, 3]
 PLAIN_PYTORCH_VERSION: Final = 3
 """The `Start` version from which programs train as in plain PyTorch."""
+STEPS_SINCE: Final = 4
+"""The first protocol version in which every member's daemon knows `steps_per_round`."""
 UNUSED_TRAINING: Final = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
 """The `training` of a program with its own loop. It has no effect, but earlier releases require it."""
 
@@ -174,8 +176,13 @@ class Start(StrictModel):
 class Training(StrictModel):
     """Hyperparameters for local training in each round."""
 
-    epochs: int = Field(ge=1, le=1000)
-    """Passes over the member's rows per training round."""
+    epochs: int | None = Field(default=None, ge=1, le=1000)
+    """Passes over the member's rows per training round. Required, unless `steps_per_round` is set."""
+    steps_per_round: int | None = Field(default=None, ge=1, le=100_000)
+    """Optimizer steps per training round, instead of `epochs`. Each round continues where the previous one stopped.
+
+    In a private job, every step uses all rows, as an epoch does. Needs protocol version 4.
+    """
     batch_rows: int | None = Field(ge=1, le=1_000_000)
     """Batch size. Values below 5 are raised to 5, except with `load_data`.
 
@@ -201,12 +208,16 @@ class Training(StrictModel):
     proximal_mu: float = Field(default=0.0, ge=0, le=1000)
     """FedProx (Li et al., 2020): adds `proximal_mu * (parameters - base model)` to the gradient."""
 
-    added = ("class_weights", "proximal_mu")
+    added = ("class_weights", "proximal_mu", "epochs", "steps_per_round")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.momentum and self.optimiser != "sgd":
             raise ValueError("momentum: requires optimiser = 'sgd'")
+        if self.epochs is None and self.steps_per_round is None:
+            raise ValueError("epochs: required, unless steps_per_round is set")
+        if self.epochs is not None and self.steps_per_round is not None:
+            raise ValueError("steps_per_round: replaces epochs; remove one of them")
         return self
 
 

@@ -245,6 +245,11 @@ def waived_protections(recipe: Recipe) -> list[str]:
             f"the job trains on batches of {recipe.training.batch_rows}, so the minimum of {CATEGORY_ROWS_MIN} "
             "examples per step does not apply: an update can be dominated by a single example, and reveal it"
         )
+    if (steps := recipe.training.steps_per_round) and (size := recipe.training.batch_rows) and recipe.privacy is None:
+        lines.append(
+            f"each update comes from {steps:,} batches of {size:,}, which may be only some of your rows: it can then "
+            f"reveal a category or class with fewer than {CATEGORY_ROWS_MIN} rows among them"
+        )
     if recipe.label is None and recipe.privacy is None:
         lines.append(
             f"the job has no label, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded from "

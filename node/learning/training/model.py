@@ -183,7 +183,8 @@ def train(
         return _train_private(
             preprocessing, base, network, batches, persons, weights, training_round, add_noise, on_failed_rows
         )
-    seed = f"{recipe.seed} {stream} {training_round} {_digest(features, labels)}{secret or ''}"
+    digest = _digest(features, labels)
+    seed = f"{recipe.seed} {stream} {training_round} {digest}{secret or ''}"
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     with nullcontext() if instance is None else instance.training():
         # Either may import the program or build its model, which uses known seeds.
@@ -201,7 +202,8 @@ def train(
                 features,
                 labels,
                 weights,
-                seed,
+                # An epoch that spans rounds must have the same order in each.
+                seed if recipe.training.steps_per_round is None else f"{recipe.seed} {stream} {digest}",
                 next(network.parameters()).device,
                 progress,
                 rows_min=_batch_rows_min(recipe, network),
@@ -309,7 +311,7 @@ def _default_loop(
     """Run the default training loop, and return the mean loss of the last epoch."""
     step, loss_of = stepper(recipe, network, masters, training_round), loss_function(recipe)
     total, rows = math.nan, 0
-    for epoch in range(1, recipe.training.epochs + 1):
+    for epoch in range(1, batches.epochs + 1):
         total, rows = 0.0, 0
         for indices, batch in batches.epoch(epoch):
             loss = loss_of(network, *batch)

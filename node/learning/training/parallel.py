@@ -93,7 +93,7 @@ def parallel_loop(
             find_unused_parameters=isinstance(recipe.model, Program),
             gradient_as_bucket_view=True,
         )
-        for epoch in range(1, recipe.training.epochs + 1):
+        for epoch in range(1, batches.epochs + 1):
             total, order = 0.0, _draw_together(rank, batches, epoch)
             counts = [max(1, min(rank.size, len(whole) // rows_min)) for whole in order]
             # A spare rank must still join the all-reduce, so it repeats another's slice with weight 0.

@@ -48,7 +48,8 @@ def train_privately(
     `step` applies and clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each
     row's person. Only local previews may turn off `add_noise`. Raises `LearnerError`.
     """
-    privacy, epochs = recipe.privacy, recipe.training.epochs
+    # Every step uses all rows, so a step and an epoch are the same, also in the accounting.
+    privacy, epochs = recipe.privacy, recipe.training.steps_per_round or batches.epochs
     assert privacy is not None, "the job is private"
     assert (persons is None) == (privacy.unit is None), "the rows have persons if and only if the job has a unit"
     if not 1 <= training_round <= privacy.rounds:

@@ -80,7 +80,7 @@ def recipe_in(preprocessing: bytes) -> Recipe:
 
 def checked_progress(recipe: Recipe, progress: Callable[[str], None]) -> Callable[[str], None]:
     """Wrap `progress`, whose lines the other participants see, for one round's lines from a worker."""
-    epoch, epochs = 0, recipe.training.epochs
+    epoch, epochs = 0, recipe.training.epochs or 0
 
     def report(line: str) -> None:
         nonlocal epoch

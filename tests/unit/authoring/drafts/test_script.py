@@ -6,11 +6,15 @@ from pathlib import Path
 import pytest
 
 from node.authoring.drafts.script import _recipe_lines, draft_script, portable_argument
-from node.authoring.drafts.script_sources import requirements_of, script_sources
+from node.authoring.drafts.script_sources import opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
+from node.learning.evaluation.dry_run import try_job
+from node.learning.script import program
 from node.learning.script.environment import ScriptError
 from node.learning.script.process import Introduction
+from node.learning.spec.job import JobSpec
+from node.learning.spec.recipe import FILES_VARIABLE
 from tests.members.test_folder_programs import write
 
 MODEL = "import sys, lepton, torch\nmodel = torch.nn.Linear(1, 1)\n"
@@ -105,3 +109,55 @@ def test_a_script_that_never_reaches_its_loop_is_not_drafted(code, message, tmp_
     with pytest.raises(ScriptError, match=message):
         draft_script(tmp_path / "train.py", tmp_path / "job.toml", tmp_path / "rows.txt")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["rows.txt", "train.py"]
+
+
+def test_a_draft_that_must_run_unedited_selects_no_model_without_an_evident_metric():
+    lines, note = _recipe_lines(Introduction(100, 50, 1, True, None), {"score": 1.0}, runs_unedited=True)
+
+    assert tomllib.loads("\n".join(lines)) == {"held_out": False}
+    assert "the last round's model" in note
+
+
+def test_only_the_configs_that_hydra_read_are_published(tmp_path):
+    read = ["src/conf/a.yaml", "configs/model/b.yaml", "src/names.csv", "private/keys.yaml", "src/train.py"]
+    folder = write(tmp_path / "project", dict.fromkeys([*read, "configs/unused.yaml"], ""))
+    script, paths = folder / "src/train.py", [folder / name for name in read]
+
+    with_hydra = read_by_script(script, {"train.py": "import hydra\nhydra.main(config_path='../configs/')"}, paths)
+
+    assert with_hydra == (["../configs/model/b.yaml", "conf/a.yaml"], ["names.csv"])
+    assert read_by_script(script, {"train.py": ""}, paths) == ([], ["conf/a.yaml", "names.csv"])
+
+
+def test_code_given_as_a_file_must_not_bring_the_data_along(tmp_path):
+    folder = write(tmp_path / "project", {"train.py": "", "more/a.py": "", "more/rows.txt": ""})
+
+    with pytest.raises(ScriptError, match="would send your data"):
+        opened_code(folder / "train.py", [], [folder / "more"], folder / "more/rows.txt")
+
+
+@pytest.mark.slow
+def test_code_that_is_run_with_exec_is_sent_and_an_edit_is_reported(tmp_path, monkeypatch):
+    script = f"{MODEL}exec(open('configurator.py').read())\nfor _ in lepton.rounds(model, examples=rows + more): pass"
+    configurator = "exec(open(sys.argv[1]).read())\nexec(open('other' + '.py').read())"
+    files = {"train.py": script, "configurator.py": configurator, "config/small.py": "rows = 7", "config/big.py": ""}
+    monkeypatch.chdir(folder := write(tmp_path / "project", files | {"rows.txt": "1"}))
+    (other := tmp_path / "other.py").write_text("more = 2")
+    job, data, warnings = folder / "job.toml", folder / "rows.txt", []
+
+    draft = draft_script(Path("train.py"), job, data, ["./config/small.py"], files=[other])
+    terms = read_proposal(job, count=2, protocol=3, warn=warnings.append).terms
+    assert (draft.files, warnings) == (("config/small.py", "configurator.py", "other.py", "train.py"), [])
+    (folder / "config/small.py").write_text("rows = 8")
+    read_proposal(job, count=2, protocol=3, warn=warnings.append)
+    monkeypatch.setenv(FILES_VARIABLE, str(folder))
+    monkeypatch.chdir(write(tmp_path / "outputs", {"empty.txt": ""}))
+    try:
+        trial = try_job(terms.recipe, data, 1)
+    finally:
+        program.stop()
+
+    assert (trial.trained_on, trial.held_out.rows) == (9, 0)
+    assert [warning.startswith("config/small.py has changed since") for warning in warnings] == [True]
+    assert terms.progress_deadline_ms == 30_000
+    assert JobSpec.parse(terms.recipe).recipe.model.config["script_version"] == 2

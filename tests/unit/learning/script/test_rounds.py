@@ -268,6 +268,10 @@ def test_training_must_keep_the_models_tensors(worker, change, message):
         ({"examples": 0}, "`examples` must be from 1"),
         ({"examples": 8.5}, "`examples` must be an integer"),
         ({"exclude": ["head"]}, "'head' in `exclude` matches no tensor"),
+        ({"exclude": [nn.BatchNorm2d]}, "BatchNorm2d in `exclude` matches no tensor.*`Linear`"),
+        ({"exclude": [int]}, "`exclude` takes patterns"),
+        ({"local": ["head.*"]}, "`local` takes modules and tensors"),
+        ({"model": (layer := nn.Linear(1, 1)), "local": layer.bias}, "list it in `exclude` instead"),
         ({"exclude": ["*"]}, "no trainable parameters"),
         ({"evaluate": {"loss": 1}}, "must be a function"),
         ({"evaluate": lambda: 0.5}, "must return a dict"),
@@ -297,3 +301,78 @@ def test_another_members_model_must_match_the_draft():
         Layout({"w": "float32[3]"}, {}, {}, [], [], "a", False).require_same(drafted)
     with pytest.raises(lepton.ScriptError, match="frozen parameters differ"):
         Layout({"w": "float32[2]"}, {}, {}, [], [], "b", False).require_same(drafted)
+
+
+def test_a_data_path_without_a_default_works_only_in_a_job(worker, monkeypatch):
+    assert lepton.data_path() == "/data/rows"
+    monkeypatch.delenv(DATA_VARIABLE)
+
+    with pytest.raises(lepton.ScriptError, match=r"Give it a default"):
+        lepton.data_path()
+
+
+def step(*parameters):
+    optimizer = torch.optim.SGD(parameters, 0.1)
+    optimizer.step(lambda: sum(value.sum() for value in parameters if value.requires_grad).backward())
+
+
+def train_with_head(worker, local=lambda head, scale: (), **fields):
+    model, head, scale = nn.Linear(1, 1), nn.Sequential(nn.Linear(1, 1, bias=False)), torch.ones(1, requires_grad=True)
+    worker.job(floats(model), 1, 2, **fields)
+    for _ in lepton.rounds(model, examples=5, local=local(head, scale)):
+        step(*model.parameters(), *head.parameters(), scale)
+
+
+def test_trained_parameters_outside_the_model_are_named(worker):
+    with pytest.raises(lepton.ScriptError, match=r"trains `head.0.weight`, `scale`, .*ModuleDict.*`exclude`.*local="):
+        train_with_head(worker)
+    assert not worker.updates
+
+
+@pytest.mark.parametrize("local", [lambda head, scale: [head, scale], lambda head, scale: True])
+def test_a_script_can_declare_its_local_parameters(worker, local, capsys):
+    train_with_head(worker, local)
+
+    assert len(worker.updates) == 2
+    assert "An optimizer trains" not in capsys.readouterr().err
+
+
+def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
+    train_with_head(worker, allows_strays=True)
+
+    assert len(worker.updates) == 2
+    assert capsys.readouterr().err.count("warning: An optimizer trains `head.0.weight`") == 1
+
+
+def test_temporary_frozen_and_aliased_tensors_are_not_stray(worker):
+    model, frozen = nn.Linear(2, 1), nn.Parameter(torch.ones(1), requires_grad=False)
+    view = nn.Parameter(model.weight.data.view(-1))
+    worker.job(floats(model), 1)
+
+    for _ in lepton.rounds(model, examples=5):
+        step(view, frozen, torch.ones(3, requires_grad=True))
+
+    assert len(worker.updates) == 1
+
+
+@pytest.mark.parametrize("exclude", [lambda model: [nn.BatchNorm2d], lambda model: [model.bn1, model.downsample[1]]])
+def test_exclude_takes_types_and_modules(worker, exclude):
+    downsample = nn.Sequential(nn.Conv2d(1, 1, 1, bias=False), nn.BatchNorm2d(1))
+    model = nn.ModuleDict({"bn1": nn.BatchNorm2d(1), "bn10": nn.Linear(1, 1, bias=False), "downsample": downsample})
+
+    list(lepton.rounds(model, examples=5, exclude=exclude(model)))
+
+    assert (list(worker.layout.parameters), worker.layout.buffers) == (["bn10.weight", "downsample.0.weight"], {})
+
+
+def test_a_compiled_model_has_the_names_of_the_original(worker):
+    original = nn.ModuleDict({"body": nn.Linear(1, 1, bias=False), "head": nn.Linear(1, 1, bias=False)})
+    # What `torch.compile` returns, which takes seconds to import.
+    compiled = nn.ModuleDict({"_orig_mod": original})
+    local = safetensors.torch.save({"_orig_mod.head.weight": torch.ones(1, 1)})
+    worker.send("state-dict", {"_orig_mod.body.weight": torch.ones(1, 1)}, local)
+
+    list(lepton.rounds(compiled, examples=5, exclude=["head.*"]))
+
+    assert worker.layout.excluded == ["_orig_mod.head.weight"]
+    assert safetensors.torch.load(worker.replies[1][1][0]).keys() == original.state_dict().keys()

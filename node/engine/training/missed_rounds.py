@@ -1,0 +1,85 @@
+"""Explains why training rounds closed without a participant's update."""
+
+from collections.abc import Callable, Iterable, Mapping
+from itertools import groupby
+from typing import Final
+
+from node.base.types import Digest, OrgId
+from node.ledger.contracts.contract import View
+from node.ledger.contracts.training import JobView, TrainingRound, training_round
+
+ROUNDS_READ_MAX: Final = 200
+NOTES_MAX: Final = 10
+
+_ABSENT: Final = "it was offline, loading its data, or had not yet rejoined after missing a round"
+
+
+def why_missed(job: JobView, record: TrainingRound, org: OrgId, error: str | None = None) -> str | None:
+    """Why a closed round lacks this participant's update. None if it has it, or the participant has left the job.
+
+    Only that member knows its `error` in the round, which is empty if it had none.
+    """
+    if org in record.candidates or (org not in record.cohort and job.is_left_out(org)):
+        return None
+    setting = f"the job's deadline_ms = {job.terms.progress_deadline_ms}"
+    if error:
+        return f"it could not train: {error.rstrip('.')}"
+    if org not in record.dropped:
+        return _ABSENT
+    if any(commitment.org == org for commitment in record.commitments):
+        return f"it committed an update, but did not deliver it or its sum within {setting}"
+    if error is None:
+        return f"it showed no progress for {setting}, or could not train. `lepton job logs` there says which"
+    return (
+        f"it showed no progress for {setting}. It was offline, or its training used no CPU time, as when it waits "
+        "for storage. To allow for that, raise deadline_ms in the job file"
+    )
+
+
+def missed_round_notes(training: View, job: JobView) -> tuple[str, ...]:
+    """A note for each of the latest runs of rounds that a participant missed for one cause."""
+    records = _closed(training, job, range(max(1, job.training_round - ROUNDS_READ_MAX), job.training_round + 1))
+    notes = []
+    for org in job.terms.participants:
+        causes = [(why_missed(job, record, org), record.training_round) for record in records]
+        for cause, run in groupby(causes, lambda entry: entry[0]):
+            first, *rest = (number for _, number in run)
+            last = rest[-1] if rest else first
+            rounds = f"rounds {first} to {last}" if rest else f"round {first}"
+            if job.active and cause == _ABSENT and last == records[-1].training_round:
+                # The note stays the same however long the absence gets, so that `job watch` doesn't repeat it.
+                rounds = f"the rounds since {first}"
+            notes += [] if cause is None else [(first, f"{org} missed {rounds}, because {cause}.")]
+    return tuple(note for _, note in sorted(notes)[-NOTES_MAX:])
+
+
+def is_missed_round_note(note: str, orgs: Iterable[str]) -> bool:
+    """Whether one of a job's notes is from `missed_round_notes`."""
+    return note.startswith(tuple(f"{org} missed " for org in orgs))
+
+
+class MissedRounds:
+    """Logs each round that this member misses, once it has closed."""
+
+    def __init__(self, org: OrgId, log: Callable[[Digest, str], None]) -> None:
+        self._org, self._log = org, log
+        self._next: dict[Digest, int] = {}
+        """The first round that was still open, for each active job."""
+
+    def follow(self, training: View, job: JobView, errors: Mapping[tuple[Digest, int], str]) -> None:
+        """Take note of a job's new state. `errors` says why this member could not train, by job and round."""
+        first = self._next.pop(job.id, None)
+        if job.active:
+            self._next[job.id] = job.training_round
+        if first is None:
+            return
+        numbers = range(max(1, first, job.training_round - ROUNDS_READ_MAX), job.training_round + (not job.active))
+        for record in _closed(training, job, numbers):
+            if cause := why_missed(job, record, self._org, errors.get((job.id, record.training_round), "")):
+                self._log(job.id, f"This member missed round {record.training_round}, because {cause}.")
+
+
+def _closed(training: View, job: JobView, numbers: Iterable[int]) -> list[TrainingRound]:
+    # No round of an exact job closes without a participant.
+    records = (training_round(training, job.id, number) for number in (() if job.exact else numbers))
+    return [record for record in records if record is not None and record.model is not None]
