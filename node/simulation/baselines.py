@@ -29,17 +29,21 @@ _CENTRALIZED = "centralized model"
 
 
 def train_baselines(
-    job: Job, sites: Sequence[SiteData], shares: Mapping[str, SiteShare], note: Callable[[str, str], None]
+    job: Job, sites: Sequence[SiteData], shares: Mapping[str, SiteShare], note: Callable[[str], None]
 ) -> Baselines:
-    """Raises `SimulationError`. `note` receives a site's name and why it has no baseline."""
+    """Raises `SimulationError`. `note` receives why a baseline is missing."""
     unstarted = job.without_federation()
     job, own, files = with_start(unstarted, sites[0]), dict[str, Scores](), dict[str, Path]()
     for data in sites:
         console.say(f"Training the local-only baseline of {data.name}.")
         try:
             best, file = _train_alone(job, data)
-        except SimulationError as error:
-            note(data.name, f"no local-only baseline: {error}")
+        except (LearnerError, SimulationError) as error:
+            # A job cannot start if, say, a column is empty at its only site.
+            if job.spec.has_columns and (fitted := _fit(unstarted, [data], f"{data.name} alone")):
+                files[data.name] = fitted
+            else:
+                note(f"{data.name} has no local-only baseline: {error}")
             continue
         own[data.name] = Scores(best.score, best.scores, best.metrics)
         # Other sites have never trained the layers that this one keeps to itself.
@@ -47,7 +51,10 @@ def train_baselines(
             files[data.name] = file
     if job.spec.has_columns:
         console.say("Training the centralized baseline.")
-        files[_CENTRALIZED] = _train_centralized(unstarted, sites)
+        if fitted := _fit(unstarted, sites, "centralized"):
+            files[_CENTRALIZED] = fitted
+        else:
+            note("There is no centralized baseline. Its output says why.")
     evaluations: dict[str, dict[str, Evaluation]] = {name: {} for name in files}
     for data in sites if files else ():
         site = SimulatedSite(job, data, f"{data.name} baselines")
@@ -64,29 +71,29 @@ def _train_alone(job: Job, data: SiteData) -> tuple[RoundScores, Path]:
     """Run the job with one participant, so that it selects its best model in the same way."""
     site = SimulatedSite(job, data, f"{data.name} alone")
     with site.worker:
-        federation = Federation(job, [site], lambda _site, _note: None)
+        federation = Federation(job, [site], lambda _note: None)
         asyncio.run(federation.prepare())
         return asyncio.run(federation.train())
 
 
-def _train_centralized(job: Job, sites: Sequence[SiteData]) -> Path:
+def _fit(job: Job, sites: Sequence[SiteData], speaker: str) -> Path | None:
+    """Train on these sites' training rows as one table. None if that fails."""
     folder = Path(tempfile.mkdtemp())
-    console.announce("centralized")
-    process = run_in(start_process(), "centralized", _fit_centralized, job, sites, folder)
+    console.announce(speaker)
+    process = run_in(start_process(), speaker, _fit_in_process, job, sites, folder)
     status = process.wait()
     end_process(process)
-    if status:
-        raise SimulationError("the centralized baseline failed; its output says why")
-    return folder / "model.safetensors"
+    return None if status else folder / "model.safetensors"
 
 
-def _fit_centralized(job: Job, sites: Sequence[SiteData], folder: Path) -> None:
+def _fit_in_process(job: Job, sites: Sequence[SiteData], folder: Path) -> None:
     os.dup2(2, 1)
     os.environ.update(site_environment(job))
     os.chdir(folder)
-    paths, keys, terms = [site.path for site in sites], [site.split_key for site in sites], job.proposal.terms
+    paths, keys = [site.path for site in sites], [site.split_key for site in sites]
+    recipe, rounds = job.proposal.terms.recipe, job.document["rounds"]
     try:
-        model = train_baseline(terms.recipe, paths, terms.rounds, keys, holds_out=True, read_as=sites[0].read_as)
+        model = train_baseline(recipe, paths, rounds, keys, holds_out=True, read_as=sites[0].read_as)
     except LearnerError as error:
         sys.exit(str(error))
     (folder / "model.safetensors").write_bytes(model)
@@ -96,7 +103,7 @@ async def _evaluate(job: Job, site: SimulatedSite, model: bytes) -> Evaluation |
     preprocessing, parameters = open_model(model)
     if not job.spec.has_columns:
         return await site.learner.evaluate(JOB, preprocessing, site.data.path, parameters)
-    # The learner would reject the centralized model, whose recipe lifts the limits on small groups.
+    # The learner would reject a recipe that `train_baseline` has completed.
     request = EvaluateRequest(split_key=site.data.split_key.hex(), read_as=site.data.read_as)
     reply, _ = await site.worker.call(request, [preprocessing, parameters], EvaluateReply, print, site.data.path)
     return checked_evaluation(job.spec.recipe, reply.metrics)

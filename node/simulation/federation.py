@@ -3,7 +3,7 @@
 import asyncio
 import hashlib
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -56,10 +56,10 @@ def with_start(job: Job, data: SiteData) -> Job:
 
 
 class Federation:
-    """One run of a job. Methods raise `SimulationError`."""
+    """One run of a job. Methods raise `SimulationError` and `LearnerError`."""
 
-    def __init__(self, job: Job, sites: Sequence[SimulatedSite], note: Callable[[str, str], None]) -> None:
-        """`note` receives a site's name and a warning about it."""
+    def __init__(self, job: Job, sites: Sequence[SimulatedSite], note: Callable[[str], None]) -> None:
+        """`note` receives warnings."""
         self._job, self._sites, self._note = job, sites, note
         self._contract = TrainingContract([site.org for site in sites], *job.proposal.call(LATEST))
         self._folder = Path(tempfile.mkdtemp())
@@ -74,9 +74,13 @@ class Federation:
 
     async def prepare(self) -> None:
         """Approve the job at every site, and run round 0."""
+        noted: dict[str, list[str]] = {}
         for site in self._sites:
             with blaming(site, "to load its data"):
-                await self._approve(site)
+                for note in filter(None, await self._approve(site)):
+                    noted.setdefault(note, []).append(site.org)
+        for note, names in noted.items():
+            self._note(f"{'all sites' if 1 < len(names) == len(self._sites) else ', '.join(names)}: {note}")
         job, blobs = self.view, {}
         weights = [1] * len(job.weights) if job.aggregation.is_robust else job.weights
         for approval, weight in zip(job.approvals, weights, strict=True):
@@ -87,7 +91,7 @@ class Federation:
             self._contract.call(site.org, "commit", training.Commit(JOB, 0, _ROOT, EXPONENT_MIN, 0))
         initial = await self._algorithm(job).initial(blobs, self._job.start)
         for note in initial.notes:
-            self._note("", note)
+            self._note(note)
         model, preprocessing = self._store(0, initial.state), hashlib.sha256(initial.state.preprocessing).digest()
         self._agree("prepared", training.Prepared(JOB, 0, Digest(preprocessing), model, initial.length))
 
@@ -98,7 +102,7 @@ class Federation:
             updates = [await self._commit(site, job, job.current) for site in self._sites]
             for site in self._sites:
                 while site.warnings:
-                    self._note(site.org, site.warnings.pop(0))
+                    self._note(f"{site.org}: {site.warnings.pop(0)}")
             if job.exact:
                 self._score_trees(on_round)
             else:
@@ -110,43 +114,41 @@ class Federation:
         file, best = self._path(job.result.training_round), job.result.training_round
         if job.exact:
             best = BoostingProgress.of(read_forest(file)).best_round or 0
-            await self._at_each_site("to evaluate the result", lambda site: self._evaluate_trees(site, job, best))
+            for site in self._sites:
+                await self._evaluate(site, job, best)
         last = best if job.exact else job.training_round
         if all(scores.round != last for scores in self.rounds):
             on_round(self._score(last))
         if self._algorithm(job).has_finish:
-            finish = lambda site: algorithm_of(job, site.learner).finish(self._state, site.data.path)  # noqa: E731
-            await self._at_each_site("after the last round", finish)
+            for site in self._sites:
+                with blaming(site, "after the last round"):
+                    await algorithm_of(job, site.learner).finish(self._state, site.data.path)
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
 
-    async def _approve(self, site: SimulatedSite) -> None:
+    async def _approve(self, site: SimulatedSite) -> list[str]:
+        """Returns the notes on its data, including what would stop a member's approval."""
         job, data = self.view, site.data
         if self._job.spec.has_columns:
             statistics = await site.learner.review(JOB, job.terms.recipe, data.path, data.read_as)
         else:
             statistics = await algorithm_of(job, site.learner).statistics(data.path)
-        outside = [f"column {name}: {reason}" for name, reason in statistics.outside.items()]
-        warnings = delta_warnings(job.terms.recipe, statistics.rows)
-        for note in filter(
-            None, (statistics.suspected_codes, *outside, *statistics.reading, *statistics.notes, *warnings)
-        ):
-            self._note(site.org, note)
         approval = training.Approve(JOB, _ROOT, statistics.rows)
         if job.aggregation.secure:
             key = PublicKey(exchange_public_key(site.secret("job key")))
             self._contract.call(site.org, "approve-secure", training.ApproveSecure(approval, key))
         else:
             self._contract.call(site.org, "approve", approval)
+        outside = [f"column {name}: {reason}" for name, reason in statistics.outside.items()]
+        warnings = delta_warnings(job.terms.recipe, statistics.rows)
+        return [statistics.suspected_codes, *outside, *statistics.reading, *statistics.notes, *warnings]
 
     async def _commit(self, site: SimulatedSite, job: JobView, record: TrainingRound) -> CommittedUpdate | None:
         """Have the site evaluate the base model and train. The evaluation round has no update."""
         algorithm, number, update = algorithm_of(job, site.learner), record.training_round, None
         site.training_round, commit = number, training.Commit(JOB, number, _ROOT, EXPONENT_MIN, 0)
         if job.is_evaluating:
-            with blaming(site, "to evaluate the last model"):
-                if (evaluation := await algorithm.evaluate(self._state, site)) is not None:
-                    await site.record_metrics(evaluation)
+            await self._evaluate(site, job, number - 1)
         else:
             with blaming(site, f"in {'sum' if job.exact else 'round'} {number}"):
                 contribution = await algorithm.contribute(self._state, record, site)
@@ -183,8 +185,10 @@ class Federation:
             model = self._store(number, algorithm.advance(self._state, record, total, previous))
         except RuleError as error:
             raise SimulationError(f"cannot compute the model of round {number}: {error}") from error
-        for index, range_ in enumerate(record.ranges):
-            self._contract.call(range_.reducer, "reduced", training.Reduced(JOB, number, record.attempt, index, _ROOT))
+        ranges = training.by_span(record.ranges).values() if job.aggregation.is_robust else zip(record.ranges)
+        for index, entries in enumerate(ranges):
+            for entry in entries:
+                self._contract.call(entry.reducer, "reduced", training.Reduced(JOB, number, 0, index, _ROOT))
         if self._state.ending is None:
             self._agree("have", training.Have(JOB, number, model))
         else:
@@ -235,11 +239,7 @@ class Federation:
         for number in sorted(evaluated - {scores.round for scores in self.rounds}):
             on_round(self._score(number))
 
-    async def _evaluate_trees(self, site: SimulatedSite, job: JobView, number: int) -> None:
-        if (evaluation := await algorithm_of(job, site.learner).evaluate(self._state, site)) is not None:
-            site.evaluations[number] = evaluation
-
-    async def _at_each_site(self, when: str, step: Callable[[SimulatedSite], Awaitable[None]]) -> None:
-        for site in self._sites:
-            with blaming(site, when):
-                await step(site)
+    async def _evaluate(self, site: SimulatedSite, job: JobView, number: int) -> None:
+        with blaming(site, "to evaluate the last model"):
+            if (evaluation := await algorithm_of(job, site.learner).evaluate(self._state, site)) is not None:
+                site.evaluations[number] = evaluation

@@ -58,7 +58,7 @@ def _simulate(request: Request) -> Simulation:
         from node.simulation.sites import SimulatedSite
 
     report = Report()
-    job, data = read_job(request, partial(report.note, ""))
+    job, data = read_job(request, report.note)
     if request.baselines and not job.spec.holds_out:
         advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
         raise SimulationError(f"--baselines compares models on validation rows, but the job has none; {advice}")
@@ -78,12 +78,10 @@ def _simulate(request: Request) -> Simulation:
     report.selection(job, federation.view, federation.rounds, best)
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
-        report.note(
-            "", f"Discarded the files that the sites wrote, such as {example.name}. To keep them: --outputs DIR"
-        )
+        report.note(f"Discarded the sites' files, such as {example.name}. To keep them, add --outputs DIR.")
     model, baselines = file.read_bytes(), None
     if request.out is not None:
-        export(job, model, best.round, sites[0], request.out, partial(report.note, ""))
+        export(job, model, best.round, sites[0], request.out, report.note)
     if request.baselines:
         from node.simulation.baselines import train_baselines
 

@@ -72,10 +72,8 @@ def sites_of(
         raise SimulationError("give --split-key a member's held-out.key, once for each site and in the same order")
     # With one key, a row is a validation row however the table is divided.
     keys = keys or [hashlib.sha256(f"simulation {request.seed}".encode()).digest()] * len(data)
-    sites = zip(_names(data), data, keys, strict=True)
-    return sorted(
-        (SiteData(name, path.resolve(), read_as, key) for name, (_, path), key in sites), key=lambda s: s.name
-    )
+    sites = sorted(zip(_names(data), data, keys, strict=True))
+    return [SiteData(name, path.resolve(), read_as, key) for name, (_, path), key in sites]
 
 
 def _no_data() -> Path:

@@ -16,10 +16,10 @@ class Report:
     def __init__(self) -> None:
         self.notes: list[str] = []
 
-    def note(self, site: str, text: str) -> None:
-        """Print a warning, which may be about one site."""
-        self.notes.append(f"{site}: {text}" if site else text)
-        say(f"note: {self.notes[-1]}")
+    def note(self, text: str) -> None:
+        """Print a warning."""
+        self.notes.append(text)
+        say(f"note: {text}")
 
     def start(self, job: Job, view: JobView, shares: Mapping[str, SiteShare]) -> None:
         """Print the sites, and what the job's protections do here."""
@@ -27,15 +27,11 @@ class Report:
         rows = [[name, f"{share.rows:,}", f"{share.weight:.3f}"] for name, share in shares.items()]
         say(table([["site", "training rows", "weight"], *rows]))
         if view.aggregation.secure and not view.exact:
-            self.note(
-                "", "Updates are clipped and dithered as in secure aggregation. The masks cancel, and are skipped."
-            )
+            self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
         if view.aggregation.is_robust:
-            self.note("", "The robust rule applies as in a job. All sites are honest.")
+            self.note("The robust rule applies as in a job. All sites are honest.")
         if view.privacy_cost is not None:
-            self.note(
-                "", "The noise is real and new in each run. No budget is charged, and the scores are not private."
-            )
+            self.note("The noise is real and new in each run. No budget is charged, and the scores are not private.")
 
     def round(self, metric: str, scores: RoundScores) -> None:
         """Print one round's line."""
@@ -52,16 +48,15 @@ class Report:
         scored = {scores.round: scores.score for scores in rounds if scores.score is not None}
         if not job.spec.holds_out:
             advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
-            self.note("", f"The job has no validation rows. For scores, {advice}.")
+            self.note(f"The job has no validation rows. For scores, {advice}.")
         elif not scored:
-            self.note("", f"No site could compute {job.spec.selection.name} on its validation rows.")
+            self.note(f"No site could compute {job.spec.selection.name} on its validation rows.")
         elif view.exact or view.privacy_cost is not None:
             return
         elif view.best is None:
             self.note(
-                "",
                 f"The result is the last model, because no site would publish a score: that takes {REPORTED_ROWS_MIN} "
                 f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class.",
             )
         elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
-            self.note("", f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
+            self.note(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")

@@ -1,7 +1,7 @@
 """The result of a simulation, and its text and JSON forms."""
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
@@ -34,9 +34,7 @@ class Scores:
         """Combine the sites' evaluations."""
         metrics = {site: _numbers(evaluation) for site, evaluation in evaluations.items()}
         scores = {site: values[metric] for site, values in metrics.items() if metric in values}
-        rows = sum(sites[site].rows for site in scores)
-        mean = sum(value * sites[site].rows for site, value in scores.items()) / rows if rows else None
-        return Scores(mean, scores, metrics)
+        return Scores(_weighted_mean(scores, sites), scores, metrics)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +90,7 @@ class Simulation:
             local = self.baselines.local
             own = {site: scores.scores[site] for site, scores in local.items() if site in scores.scores}
             columns["local-only"] = [*map(own.get, self.sites), self._mean(own)]
-            everywhere = {site: one.score for site, one in local.items() if one.scores.keys() - {site} and one.score}
+            everywhere = {site: one.score for site, one in local.items() if one.scores.keys() - {site}}
             if everywhere:
                 columns["local-only, at all sites"] = [*map(everywhere.get, self.sites), self._mean(everywhere)]
             if self.baselines.centralized is not None:
@@ -107,12 +105,10 @@ class Simulation:
     def _column(self, scores: Scores) -> list[float | None]:
         return [*map(scores.scores.get, self.sites), scores.score]
 
-    def _mean(self, values: Mapping[str, float]) -> float | None:
+    def _mean(self, values: Mapping[str, float | None]) -> float | None:
         """None unless it covers the same sites as the federated mean."""
-        if not values.keys() >= (sites := self.best.scores.keys()):
-            return None
-        rows = {site: self.sites[site].rows for site in sites}
-        return sum(values[site] * count for site, count in rows.items()) / sum(rows.values())
+        known = {site: value for site in self.best.scores if (value := values.get(site)) is not None}
+        return _weighted_mean(known, self.sites) if len(known) == len(self.best.scores) else None
 
 
 def shown(value: float | None) -> str:
@@ -121,15 +117,14 @@ def shown(value: float | None) -> str:
 
 
 def table(rows: Sequence[Sequence[str]]) -> str:
-    """Rows of text in aligned columns."""
+    """Rows of a name and numbers, in aligned columns."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "\n".join(aligned(row, widths) for row in rows)
+    return "\n".join("  ".join([name.ljust(widths[0]), *map(str.rjust, rest, widths[1:])]) for name, *rest in rows)
 
 
-def aligned(cells: Sequence[str], widths: Iterable[int]) -> str:
-    """One row: its name on the left, and its numbers on the right."""
-    padded = [cell.rjust(width) for cell, width in zip(cells, widths, strict=True)]
-    return "  ".join([cells[0].ljust(len(padded[0])), *padded[1:]])
+def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare]) -> float | None:
+    rows = sum(sites[site].rows for site in values)
+    return sum(value * sites[site].rows for site, value in values.items()) / rows if rows else None
 
 
 def _numbers(evaluation: Evaluation) -> dict[str, float]:
