@@ -28,6 +28,7 @@ from node.operator.shapes import (
     Outputs,
     Peer,
     Privacy,
+    ServerOptimizer,
     Standing,
     Status,
 )
@@ -65,6 +66,7 @@ __all__ = [
     "PrivacyBudget",
     "QuerySummary",
     "Request",
+    "ServerOptimizer",
     "Standing",
     "Status",
     "Study",

@@ -13,7 +13,7 @@ from node.cli.basics import CommandError, Json, MemberFolder
 from node.cli.common import Comment, call_member, publish
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.job import JobId
-from node.cli.jobprotections import print_protections, review_approval
+from node.cli.jobprotections import print_averaging, print_protections, review_approval
 from node.cli.jobstatus import missing_approvals, start_advice
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
@@ -118,8 +118,8 @@ def continue_job(
     """Propose a job that resumes training from a finished job.
 
     The new job has the same terms and protections, and starts from the final model of the old one. The learning-rate
-    schedule continues from the round of that model. A private job pays its privacy cost again. Trees are kept, and
-    each further round adds to them.
+    schedule and the server optimizer continue from the round of that model. A private job pays its privacy cost again.
+    Trees are kept, and each further round adds to them.
 
     Example: lepton job continue 3f9a --rounds 10
     """
@@ -308,6 +308,7 @@ def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
     with suppress(OperatorError):
         job = call_member(folder, lambda member: member.jobs.get(outcome.id))
         print_protections(job["protections"])
+        print_averaging(job)
         if job["start_with"] is not None:
             early = f"\nTo start it once {job['start_with']} have approved, run: lepton job start {outcome.id[:16]}"
     return (
@@ -324,4 +325,5 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
         approved = call_member(folder, lambda member: member.jobs.get(job))
         if missing := missing_approvals(approved):
             return f"{summary} Waiting for: {', '.join(missing)}. {start_advice(approved)}".rstrip()
+        print_averaging(approved)
     return f"{summary} To follow the training, run: lepton job watch {job[:16]}"

@@ -9,6 +9,7 @@ import typer
 
 from node.api import Member
 from node.app.jobs.protections import TOPICS
+from node.app.jobs.terms import describe_terms
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import CommandError, print_note, print_table
 from node.cli.boosting import constraint_rows
@@ -24,6 +25,13 @@ NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set th
 def print_protections(protections: Mapping[str, str]) -> None:
     """Print the `protections` of a job."""
     print_table("protections", ["", ""], [(TOPICS[topic], text) for topic, text in protections.items()])
+
+
+def print_averaging(job: Mapping[str, Any]) -> None:
+    """Print a job's server optimizer, if it has one, and its weights."""
+    for topic, text in describe_terms(job):
+        if topic in ("Server optimizer", "Weights"):
+            print_note(f"{topic}: {text}.")
 
 
 def print_waived_protections(recipe: Any) -> None:
@@ -49,6 +57,7 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     if about := about_rows(details.get("about", {})):
         print_table(details["name"], ["", ""], about)
     print_protections({**details["protections"], **({"budget": budget} if budget else {})})
+    print_averaging(details)
     print_waived_protections(details["recipe"])
     if constraints := constraint_rows(JobSpec.from_json(details["recipe"])):
         print_table("model", ["", ""], constraints)

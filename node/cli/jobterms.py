@@ -74,6 +74,8 @@ def _result(job: Job) -> tuple[str, object]:
 def _participant(job: Job, org: str) -> tuple[object, ...]:
     # The sums of a tree job count every row alike.
     weights = job["rows"] if job.get("boosting") and job["weights"] else job["weights"]
+    if job["aggregation"]["rule"] != "fedavg":
+        weights = dict.fromkeys(weights, 1)
     weight = f"{weights[org] / sum(weights.values()):.0%}" if org in weights else ""
     data = ", ".join(f"{used['data']} version {used['version']}" for used in job["used"].get(org, ()))
     return org, _status(job, org), job["rows"].get(org), weight, data

@@ -10,6 +10,7 @@ from node.app.folder.settings import Folder
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.proposal import ready_to_propose
 from node.app.jobs.protections import TOPICS
+from node.app.jobs.terms import describe_weights
 from node.app.tasks.allowlist import Programs
 from node.authoring.files.jobfile import read_proposal
 from node.base.types import Digest
@@ -82,6 +83,9 @@ async def propose_and_approve(
     for share, outcome in zip(shares, approvals, strict=True):
         _require(outcome, f"{share.org} could not approve the job")
     screen.say(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
+    _, last = max((outcome.height, share.org) for share, outcome in zip(shares, approvals, strict=True))
+    async with cluster.client(last) as client:
+        screen.say(f"Weights: {describe_weights(await client.job(proposed.transaction))}.")
     shared = [note for note in approvals[0].notes if len(shares) > 1 and all(note in each.notes for each in approvals)]
     if any(outcome.notes for outcome in approvals):
         screen.say("Notes on the data:")

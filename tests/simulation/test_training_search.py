@@ -24,6 +24,20 @@ def test_a_restarted_reducer_does_not_need_a_contributor_that_never_returns(kind
     run(Scenario(0, kind, 4, 3, aggregation, faults, (), 0.05), tmp_path)
 
 
+def test_a_member_that_missed_a_round_fetches_the_optimizers_state(tmp_path):
+    faults = (
+        Fault((1, Phase.COMMITTING), 0, "kill", ("m3",), 1.5),
+        Fault((2, Phase.COMMITTING), 0, "kill", ("m0",), 4),
+    )
+    reached = run(Scenario(0, "secure", 4, 3, SECURE, faults, (), 0.05, optimizer="adam"), tmp_path)
+    assert reached["fetched the optimizer's state"]
+
+
+def test_the_search_notices_an_optimizer_without_its_state(tmp_path):
+    with BUGS["the server optimizer forgets its state"](), pytest.raises(Violation, match="not the aggregate"):
+        run(Scenario(0, "robust", 4, 3, ROBUST, (), (), 0.005, optimizer="sgd"), tmp_path)
+
+
 def query(count, *faults, veto=None):
     return Scenario(0, "exact", count, count, exact_options(count).aggregation, faults, (), 0.05, veto)
 

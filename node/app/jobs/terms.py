@@ -25,6 +25,8 @@ def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) ->
     """The topic and text of each term that says how a job's rounds run."""
     terms, is_boosted = applicable_terms(job), bool(job.get("boosting"))
     yield translate("Aggregation"), ", ".join(_aggregation(terms["aggregation"], translate))
+    if optimizer := terms["server_optimizer"]:
+        yield translate("Server optimizer"), ", ".join(_optimizer(optimizer, translate))
     if terms["patience"]:
         yield translate("Early stopping"), _early_stopping(terms["patience"], translate, is_boosted=is_boosted)
     yield translate("Minimum contributors"), str(terms["minimum"])
@@ -33,7 +35,39 @@ def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) ->
     else:
         yield translate("Timeout"), translate("{count} s without progress", count=f"{terms['deadline_ms'] / 1000:g}")
     if terms["weight_cap"] is not None:
-        yield translate("Weight cap"), translate("{factor} times an equal share", factor=f"{terms['weight_cap']:g}")
+        yield translate("Weights"), describe_weights(job, translate)
+
+
+def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) -> str:
+    """How the participants' updates are weighted, and once all have approved, each one's share."""
+    orgs, rows, cap = job["participants"], job.get("rows", {}), job["weight_cap"]
+    if job.get("boosting"):
+        return translate("in proportion to rows")
+    if job["aggregation"]["rule"] != "fedavg" or cap == 1:
+        return translate("equal")
+    if cap >= len(orgs):
+        rule = translate("in proportion to rows")
+    else:
+        rule = translate("in proportion to rows, but at most {factor} times an equal share", factor=f"{cap:g}")
+    if not job.get("weights"):
+        return rule
+    weights = job["weights"]
+    shares = {org: weights[org] / sum(weights.values()) for org in orgs}
+    by_rows = {org: rows[org] / sum(rows[one] for one in orgs) for org in orgs}
+    text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
+    if all(abs(shares[org] - by_rows[org]) < 0.01 for org in orgs):
+        return text
+    listed = ", ".join(f"{share:.0%}" for share in by_rows.values())
+    return translate("{weights} (shares of the rows: {shares})", weights=text, shares=listed)
+
+
+def _optimizer(optimizer: Mapping[str, Any], translate: Translate) -> Iterator[str]:
+    yield optimizer["name"]
+    for name, value in optimizer["settings"].items():
+        if value is not False:
+            yield name if value is True else f"{name} {value:g}"
+    if optimizer["start"]:
+        yield translate("continues from an earlier job's state")
 
 
 def _aggregation(aggregation: Mapping[str, Any], translate: Translate) -> Iterator[str]:

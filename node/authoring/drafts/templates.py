@@ -30,6 +30,7 @@ secure = "auto"    # members see only the sum of the updates; "auto" means with 
 # rule = "trimmed_mean"    # tolerates malicious updates, but turns secure aggregation off
 # bits = 8    # smaller updates for large models; also turns secure aggregation off
 # momentum = 0.5    # server momentum (FedAvgM)
+# weighting = "rows"    # or "equal". By default, no member counts for more than 1.5 times an equal share
 
 """
 

@@ -7,6 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from node.engine.training.secure.serving import ShareServer
+from node.learning.spec.server_optimizers import OptimizerState
 from node.ledger.contracts.training import jobs, quorums, rounds, verified_reduction
 from node.ledger.contracts.training.open_round import OpenRound
 
@@ -24,5 +25,6 @@ BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "a quorum closes an exact round": lambda: patch.object(
         rounds, "round_quorum", lambda record, terms, protocol, exact: quorums.round_quorum(record, terms, protocol)
     ),
+    "the server optimizer forgets its state": lambda: patch.object(OptimizerState, "load", lambda self, file: None),
     "present does not readmit": lambda: patch.object(jobs, "readmit", lambda open_, member: None),
 }

@@ -12,6 +12,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging.sum.shares import DealtShares
 from node.engine.training.secure.pieces import Revealed, RevealRequest, SharesRequest
 from node.ledger.contracts.training import JobView, Phase, Rule
+from tests.tools.server_optimizers import server_steps
 from tests.tools.training import TrainingWorld, open_model
 
 Seed = tuple[int, OrgId, OrgId]
@@ -101,19 +102,21 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
     """All members have the same model, and it is what the job's rule gives in floating point."""
     require(len(set(files.values())) == 1, "the members ended with different models")
     job = world.job
-    expected, tolerance = 0.0, 0.0
+    changes, tolerance = [], 0.0
     for number in range(1, job.terms.rounds + 1):
         record = world.record(number)
         updates = np.array([world.members[org].learner.update(number) for org in record.candidates], dtype=np.float64)
         updates = updates.clip(-(2.0**record.exponent), 2.0**record.exponent)
         if job.aggregation.rule is Rule.MEDIAN:
-            expected += np.median(updates, axis=0)
+            changes.append(np.median(updates, axis=0))
         elif job.aggregation.rule is Rule.TRIMMED_MEAN:
             faulty = job.aggregation.max_byzantine
-            expected += np.sort(updates, axis=0)[faulty:-faulty].mean(axis=0)
+            changes.append(np.sort(updates, axis=0)[faulty:-faulty].mean(axis=0))
         else:
-            expected += np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates])
+            changes.append(np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates]))
         tolerance += 2.0 ** (record.exponent - 19)
+    term = job.options.server_optimizer
+    expected = sum(changes if term is None else server_steps(term.name, term.values, changes))
     _, file = next(iter(files.items()))
     model = np.frombuffer(open_model(file)[1], dtype="<f4")
     require(np.abs(model - expected).max() <= tolerance, "the model is not the aggregate of the contributors' updates")

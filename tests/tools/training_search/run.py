@@ -13,13 +13,15 @@ from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
 from node.engine.exchange.requests import ask_for
 from node.engine.training.algorithms import ALGORITHMS
+from node.engine.training.requests import OptimizerRequest
 from node.engine.training.secure.pieces import RevealRequest, SharesRequest
+from node.learning.spec.server_optimizers import term_of
 from node.ledger.contracts.training import CommitFrom, JobState, JobView, Phase, Reduced
 from tests.tools import exact_sum
 from tests.tools.training import TrainingWorld
 from tests.tools.training_search import queries
 from tests.tools.training_search.oracles import History, Shares, Violation, check_models, require
-from tests.tools.training_search.scenario import ROUNDS, Fault, Scenario
+from tests.tools.training_search.scenario import OPTIMIZERS, Fault, Scenario
 from tests.tools.virtual_time import run_virtually
 
 RESUME_S = 120
@@ -57,7 +59,8 @@ class _Run:
             length=60,
             aggregation=scenario.aggregation,
             privacy_cost=1_000 if scenario.kind == "private" else None,
-            rounds=ROUNDS,
+            server_optimizer=scenario.optimizer and term_of(scenario.optimizer, OPTIMIZERS[scenario.optimizer]),
+            rounds=scenario.rounds,
             minimum=scenario.minimum,
         )
 
@@ -65,7 +68,7 @@ class _Run:
         world, scenario = self._world, self._scenario
         world.delay = lambda org: self._rng.uniform(0, scenario.latency_s)
         world.on_change = self._on_change
-        world.on_served = self._shares.observe
+        world.on_served = self._on_served
         self._corrupt_byzantine()
         async with world:
             world.approve({org: self._rng.randint(50, 500) for org in world.orgs})
@@ -148,6 +151,11 @@ class _Run:
             self._tasks.append(asyncio.create_task(self._inject(fault)))
         if job.aggregation.secure and record.training_round:
             self._tasks.append(asyncio.create_task(self._snoop(record.training_round)))
+
+    def _on_served(self, server: OrgId, peer: OrgId, request: object, chunk: bytes | memoryview) -> None:
+        self._shares.observe(server, peer, request, chunk)
+        if isinstance(request, OptimizerRequest):
+            self._reached["fetched the optimizer's state"] += 1
 
     async def _inject(self, fault: Fault) -> None:
         await asyncio.sleep(fault.delay_s)

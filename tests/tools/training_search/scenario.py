@@ -9,6 +9,10 @@ from node.ledger.contracts.training import Aggregation, Phase, Rule, exact_optio
 ROUNDS = 2
 MAX_UPDATE_BILLIONTHS = 4 * 10**9
 KINDS = ("secure", "robust", "secure", "robust", "private", "exact", "exact")
+OPTIMIZERS = {
+    "sgd": {"server_learning_rate": 0.7, "momentum": 0.9, "nesterov": True},
+    "adam": {"server_learning_rate": 0.1, "beta_1": 0.9, "beta_2": 0.99, "tau": 0.1},
+}
 ACTIONS = ("kill", "kill", "partition", "block")
 STAGES = (
     (0, Phase.COMMITTING),
@@ -53,6 +57,13 @@ class Scenario:
     latency_s: float
     veto: tuple[OrgId, int] | None = None
     """The member of an exact job that refuses to contribute, and the round."""
+    optimizer: str | None = None
+    """A key of `OPTIMIZERS`."""
+
+    @property
+    def rounds(self) -> int:
+        """With an optimizer, a member that returns from the last fault needs a state that it has not computed."""
+        return ROUNDS if self.optimizer is None else ROUNDS + 1
 
 
 def draw(seed: int) -> Scenario:
@@ -81,7 +92,8 @@ def draw(seed: int) -> Scenario:
         faults.append(
             Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "restore", (rng.choice(orgs),), rng.choice((0.1, 4)))
         )
-    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s)
+    optimizer = rng.choice((None, None, *OPTIMIZERS))
+    return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s, optimizer=optimizer)
 
 
 def _draw_exact(seed: int, rng: random.Random) -> Scenario:

@@ -22,7 +22,7 @@ key                          value
 ``shares/<job>/<number>``    `ShareRoots`; only for secure jobs
 ``false-sums/<job>``         `FalseSums`; only for robust jobs in which a reducer was outvoted
 ``holds-out/<job>``          empty; present if the participants hold out rows
-``by-score/<job>``           empty; present in training jobs that began from protocol version 4 on
+``by-score/<job>``           empty; present if the first model was selected at protocol version 4 or later
 ``patience/<job>``           `Patience`; only for jobs with early stopping
 ``start-with/<job>``         `StartWith`; only for jobs that may start early
 ``terms/<job>``              `NamedTerms`; only for jobs from `propose-job`

@@ -67,6 +67,9 @@ class OptimizerTerm:
     def values(self) -> dict[str, Any]:
         """The settings that are finite numbers or booleans. Tolerates any content."""
         try:
-            return {name: value for name, value in json.loads(self.settings).items() if abs(value) < 1e300}
+            settings = json.loads(self.settings).items()
+            return {
+                name: value for name, value in settings if name.isascii() and name.isidentifier() and abs(value) < 1e300
+            }
         except (AttributeError, RecursionError, TypeError, ValueError):
             return {}

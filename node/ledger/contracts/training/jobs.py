@@ -8,14 +8,12 @@ from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.data_rights import charge_budgets, check_used, refund_budgets
 from node.ledger.contracts.training.leaves import LEAF_VALUES, LEAF_VALUES_MAX
-from node.ledger.contracts.training.model_selection import BY_SCORE_SINCE
 from node.ledger.contracts.training.open_round import load_open
 from node.ledger.contracts.training.payloads import AggregationTerms, LeafTerms, PatientTerms, Present, Refuse, Withdraw
 from node.ledger.contracts.training.phases import open_round, readmit
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE
 from node.ledger.contracts.training.state_keys import (
     aggregation_key,
-    by_score_key,
     holds_out_key,
     job_key,
     leaves_key,
@@ -187,8 +185,6 @@ def begin(context: Context, id_: Digest, terms: JobTerms, job: Job) -> None:
     job = replace(
         job, state=JobState.PREPARING, approvals=ordered, weights=weights, started=context.height, training_round=0
     )
-    if context.protocol >= BY_SCORE_SINCE and not is_exact(context, id_):
-        context.put(by_score_key(id_), b"")
     for org in () if is_query(context, id_) else terms.participants:
         context.enlist(f"of-{org}", id_.hex())
     open_round(context, id_, terms, job)

@@ -3,8 +3,8 @@
 A metric is a model's score on one member's held-out rows, quantized to integer steps. Members evaluate the model that
 they start training from, so each model is evaluated in the round after its own.
 
-The best model is the one with the best published score (see `scores`). Jobs that began before protocol version 4 keep
-their rule, which gives each member one vote.
+The best model is the one with the best published score (see `scores`). A job that selected its first model before
+protocol version 4 keeps its rule, which gives each member one vote.
 """
 
 from collections.abc import Mapping, Sequence
@@ -64,6 +64,8 @@ def select_model(context: Context, id_: Digest, version: Version, approvals: Seq
     faulty = aggregation_of(context, id_).aggregation.max_byzantine
     # A round that returns to `COMMITTING` gets here again with the same model.
     if best != version and (metrics or (faulty and best is not None)):
+        if best is None and context.protocol >= BY_SCORE_SINCE:
+            context.put(by_score_key(id_), b"")
         at_gain, at_best = _metrics_of(context, id_, gain), _metrics_of(context, id_, best)
         if context.get(by_score_key(id_)) is None:
             has_gained = is_better(metrics, at_gain, faulty)
@@ -71,7 +73,8 @@ def select_model(context: Context, id_: Digest, version: Version, approvals: Seq
         else:
             rows = {approval.org: approval.rows for approval in approvals}
             has_gained = compare(metrics, at_gain, rows, faulty) > 0
-            is_best = compare(metrics, at_best, rows, faulty) >= 0
+            order, is_complete = compare(metrics, at_best, rows, faulty), faulty > 0 or at_best.keys() <= metrics.keys()
+            is_best = order > 0 or (order == 0 and is_complete)
         if has_gained:
             gain = version
             context.store(gain_key(id_), gain)

@@ -5,6 +5,8 @@ import pytest
 from node.app.jobs.options import options_as_json
 from node.app.jobs.terms import applicable_terms, describe_terms
 from node.ledger.contracts.training import Aggregation, JobOptions
+from node.ledger.contracts.training.aggregation import OptimizerTerm
+from node.ledger.contracts.training.weights import weights_of
 from node.web.i18n import Translations
 
 AGGREGATION = Aggregation(bits=8, momentum_millionths=500_000, max_update_billionths=250_000_000)
@@ -25,8 +27,39 @@ def test_averaging_is_described_with_all_of_its_settings():
         "Early stopping": "after 3 rounds without improvement",
         "Minimum contributors": "2",
         "Timeout": "1.5 s without progress",
-        "Weight cap": "1.5 times an equal share",
+        "Weights": "in proportion to rows, but at most 1.5 times an equal share",
     }
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({}, "in proportion to rows, but at most 1.5 times an equal share: a 17%, b 33%, c 50% (shares of the rows: 10%, 20%, 70%)"),  # noqa: E501
+        ({"weight_cap": 1000}, "in proportion to rows: a 10%, b 20%, c 70%"),
+        ({"weight_cap": 1}, "equal"),
+        ({"aggregation": JOB["aggregation"] | {"rule": "median"}}, "equal"),
+    ],
+)  # fmt: skip
+def test_weights_are_listed_with_what_the_rows_would_give(changes, text):
+    rows = {"a": 100, "b": 200, "c": 700}
+    job = JOB | {"participants": [*rows], "rows": rows} | changes
+    job["weights"] = dict(zip(rows, weights_of([*rows.values()], round(1000 * job["weight_cap"])), strict=True))
+
+    assert dict(describe_terms(job))["Weights"] == text
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ('{"server_learning_rate": 0.7, "nesterov": true, "other": false}', "sgd, server_learning_rate 0.7, nesterov"),
+        *((hostile, "sgd") for hostile in ("[", "[1]", '{"a": "b"}', '{"a": NaN}', '{"\\u001b[2J": 1}', "[" * 3000)),
+    ],
+    ids=range(7),
+)
+def test_any_server_optimizer_on_the_ledger_can_be_described(settings, text):
+    job = JOB | options_as_json(JobOptions(server_optimizer=OptimizerTerm("sgd", settings)))
+
+    assert dict(describe_terms(job))["Server optimizer"] == text
 
 
 def test_trees_have_their_own_rounds_and_no_settings_of_averaging():

@@ -11,6 +11,7 @@ from node.authoring.files.jobfile import JobFile, JobFileError, read_proposal, t
 from node.base.codec import decode
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, LeafHash, Rule, job
+from node.ledger.contracts.training.weights import weights_of
 from node.ml.ports import LearnerError
 from node.testing.contract_bench import ContractBench
 
@@ -56,6 +57,27 @@ def on_ledger(proposal):
     method, payload = proposal.call(2)
     assert method == "propose-with-aggregation"
     return decode(AggregationTerms, payload)
+
+
+def test_a_server_optimizer_is_proposed_with_its_defaults_from_protocol_version_4(propose):
+    proposal = propose(SECURE + "server_learning_rate = 0.7\nmomentum = 0.9", protocol=4)
+
+    term = proposal.options.server_optimizer
+    assert (term.name, term.values) == ("sgd", {"server_learning_rate": 0.7, "momentum": 0.9, "nesterov": False})
+    assert proposal.aggregation.momentum_millionths == 0
+    assert b"server_optimizer" in proposal.call(4)[1]
+    with pytest.raises(JobFileError, match=r"needs protocol version 4.*lepton network upgrade"):
+        proposal.call(3)
+
+
+@pytest.mark.parametrize(
+    ("line", "shares"),
+    [("", (1 / 6, 1 / 3, 1 / 2)), ('weighting = "rows"', (0.1, 0.2, 0.7)), ('weighting = "equal"', (1 / 3,) * 3)],
+)
+def test_weighting_sets_the_shares(propose, line, shares):
+    weights = weights_of([100, 200, 700], propose(f"[aggregation]\n{line}").terms.weight_cap_permille)
+
+    assert [weight / sum(weights) for weight in weights] == pytest.approx(shares, abs=0.003)
 
 
 def test_a_job_without_the_tables_has_no_protections(propose):
@@ -160,6 +182,15 @@ def test_an_old_network_is_told_to_upgrade(propose, tables):
         ('[aggregation]\nrule = "krum"', {}, "trimmed_mean"),
         ("[aggregation]\nbits = 16", {}, "must be 8"),
         ("[aggregation]\nmomentum = 1", {}, "momentum"),
+        ('[aggregation]\nserver_optimizer = "FedAdam"', {}, "must be one of adagrad, adam, sgd, yogi, not 'FedAdam'"),
+        ('[aggregation]\nserver_optimizer = "adam"\nmomentum = 0.9', {}, "no `momentum`; its settings are .* beta_1"),
+        ("[aggregation]\ntau = 0.1", {}, '"sgd" has no `tau`'),
+        ("[aggregation]\nnesterov = true", {}, "needs a momentum"),
+        ("[aggregation]\nserver_learning_rate = 0", {}, "server_learning_rate.* greater than 0"),
+        ('[aggregation]\nserver_optimizer = "yogi"\nbeta_2 = 1', {}, "beta_2.* less than 1"),
+        ('[aggregation]\nweighting = "size"', {}, "'capped', 'rows' or 'equal'"),
+        (ROBUST + 'weighting = "rows"', {}, "equal weights; remove weighting"),
+        ("", {"top": 'server_optimizer = "adam"'}, r"top-level \[aggregation\]"),
         (AUTO + "epsilon = 4", {}, r"belongs in the top-level \[privacy\]"),
         (PRIVATE + "secure = true", {}, r"belongs in the top-level \[aggregation\]"),
         ("[privacy]", {}, "epsilon"),

@@ -76,6 +76,8 @@ WIDE = [{"kind": "numeric", "name": f"x{number}"} for number in range(500)]
         (job(aggregation={"rule": "median"}), 'cannot use rule = "median".*exact sum'),
         (job(aggregation={"bits": 8}), "cannot use `bits`, because their sums must be exact"),
         (job(aggregation={"momentum": 0.5}), "cannot use `momentum`"),
+        (job(aggregation={"server_optimizer": "adam"}), "cannot use a server optimizer"),
+        (job(aggregation={"weighting": "equal"}), "count every row alike"),
         (job(aggregation={"max_update": 2.0}), "cannot use `max_update`"),
         (job(aggregation={"secure": False}), "always masked"),
         (job(aggregation={"secure": True}, participants=["ada", "bob"]), "needs 3 participants, and the job has 2"),

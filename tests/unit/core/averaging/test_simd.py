@@ -10,10 +10,12 @@ import pytest
 
 from node.core.averaging.fedavg import apply_sums
 from node.core.averaging.sum import Layout, Total
+from node.learning.spec.server_optimizers import OptimizerState, term_of
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from tests.tools.averaging import SEED, encode_update, reduced
 
 SIZE = 10_007
+OPTIMIZERS = {"sgd": {"momentum": 0.9, "nesterov": True}, "adam": {"bias_correction": True}, "yogi": {}, "adagrad": {}}
 
 
 def outcome():
@@ -28,6 +30,11 @@ def outcome():
         total = reduced(updates, weights)
         apply_sums(base, Total(layout, [total], weights), 0, new, has_previous=terms.momentum_millionths > 0)
         parts += [*[update.root for update in updates], total.root, new.tobytes()]
+    for name, settings in OPTIMIZERS.items():
+        state = OptimizerState(term_of(name, settings), SIZE)
+        for _ in range(3):
+            apply_sums(base, Total(layout, [total], weights), 0, new, optimizer=state.next_step())
+        parts += [state.digest, new.tobytes()]
     return hashlib.sha256(b"".join(parts)).hexdigest()
 
 

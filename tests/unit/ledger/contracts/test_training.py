@@ -993,10 +993,26 @@ def test_without_figures_the_last_model_is_the_result_and_nothing_more_is_writte
     assert written == {b"proposed", b"job", b"round", b"listed"}
 
 
-def test_one_member_alone_does_not_decide_which_model_is_best():
-    world = JudgedWorld(4, rounds=2).to_training().train([25, 25, 25, 25], [50, 25, 24, 25])
+@pytest.mark.parametrize("upgrades", [False, True])
+def test_in_a_job_from_protocol_version_3_one_member_alone_does_not_decide_which_model_is_best(upgrades):
+    world = JudgedWorld(4, 3, rounds=2).to_training().train([25, 25, 25, 25])
+    if upgrades:
+        world.bench.upgrade()
+    world.train([50, 25, 24, 25])
 
     assert world.job.best == Version(0, digest_of(9))
+
+
+@pytest.mark.parametrize(("protocol", "best"), [(3, 0), (LATEST, 1)])
+def test_the_best_model_has_the_best_score_weighted_by_rows(protocol, best):
+    world = JudgedWorld(2, protocol)
+    for org, rows in zip(world.orgs, (900, 100), strict=True):
+        world.call(org, "approve", Approve(world.id, digest_of(1), rows))
+    world.approve_all = lambda: world
+
+    world.to_training().train([25, 25], [27, 20])
+
+    assert world.job.best.training_round == best
 
 
 def test_members_that_reported_nothing_do_not_count():
@@ -1009,7 +1025,7 @@ def test_members_that_reported_nothing_do_not_count():
 def test_a_patient_job_ends_after_so_many_training_rounds_without_a_better_model():
     world = JudgedWorld(2, rounds=9)
     world.id, _ = world.bench.call(world.orgs[0], "propose-patient", PatientTerms(world.terms, 2))
-    world.to_training().train([25, 25], [30, 30], [30, 30], [29, 31])
+    world.to_training().train([25, 25], [30, 30], [30, 30], [29, 30])
 
     assert world.job.state is JobState.DONE
     assert world.job.training_round == 3
