@@ -73,10 +73,9 @@ def check(file, data, rounds=2):
     ("main", "reason"),
     [
         ("Krum().start(grid, arrays)", "Krum is not supported"),
-        long("FedAdam().start(grid, arrays)", "FedAdam is not supported"),
-        long("class Own(FedAdam):\n  pass\nOwn().start(grid, arrays)", "Own, which extends FedAdam, is not supported"),
+        long("FedAdam(tau=0).start(grid, arrays)", "cannot use the settings of FedAdam: tau"),
+        long("class Own(Krum):\n  pass\nOwn().start(grid, arrays)", "Own, which extends Krum, is not supported"),
         long("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
-        long("FedAvgM(server_learning_rate=0.5).start(grid, arrays)", "server_learning_rate = 0.5"),
         long("FedAvg().start(grid, ArrayRecord([np.zeros(2**28 + 1, 'f2')]))", "268,435,457 values .* is 268,435,456"),
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
         long("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),

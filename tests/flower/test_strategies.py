@@ -98,6 +98,32 @@ def test_flowers_own_strategies_agree_with_the_rules(describe, start, name, argu
     assert isinstance(result["settings"]["train_config"], dict)
 
 
+@pytest.mark.parametrize("start", ["start(subclass({0})({1}), 20)", "start_legacy(subclass(legacy.{0}), {1})"])
+@pytest.mark.parametrize(
+    ("name", "arguments", "expected"),
+    [
+        ("FedAdam", "beta_1=0.8", {"server_optimizer": "adam", "beta_1": 0.8, "bias_correction": True}),
+        ("FedYogi", "eta=0.3", {"server_optimizer": "yogi", "server_learning_rate": 0.3, "tau": 0.001}),
+        ("FedAdagrad", "", {"server_optimizer": "adagrad", "server_learning_rate": 0.1}),
+        ("FedAvgM", "server_learning_rate=2, server_momentum=0.5", {"server_optimizer": "sgd", "momentum": 0.5}),
+    ],
+)
+def test_flowers_server_optimizers_agree_with_ours_in_every_round(describe, start, name, arguments, expected):
+    setup = "initial[0] = np.ones((100, 50), 'float32')\nsubclass = lambda base: type('Own', (base,), {})\n"
+
+    result = describe(setup + start.format(name, arguments))
+
+    assert result.get("strategy") == name, result
+    assert result["optimizer"].items() >= expected.items()
+
+
+@pytest.mark.parametrize("body", ["self.eta *= 0.9", "self.m_t = None", "replies = replies[1:]"])
+def test_a_changed_server_optimizer_is_rejected(describe, body):
+    main = filled(AGGREGATING, body).replace("FedAvg", "FedAdam")
+
+    assert "Own does not aggregate as FedAdam does" in describe(main)["error"]
+
+
 @pytest.mark.parametrize(
     "body",
     [

@@ -27,7 +27,7 @@ from node.programs.requirements import RequirementError, require_installed
 DIFFERENCES: Final = (
     "There is no client sampling: every participant trains and evaluates in every round.",
     "There is no server-side evaluation, and the ServerApp's code after the strategy starts does not run.",
-    "FedAvg weights are rounded and capped, so a member with far more examples counts for less than in Flower.",
+    "FedAvg weights are rounded to about 1/500 of their sum.",
     "Metric aggregation functions are not called. Members publish one rounded metric, given 50 validation examples.",
     "The job's result is its best model by that metric. Flower's is the last round's.",
     "context.state is kept in memory, so it starts empty again if a member's training process restarts.",
@@ -91,6 +91,7 @@ def draft_flower(
         paths.link_extra(Path(request["files"]))
         server = _read_server(request, Path(scratch, "request.json"), dependencies)
         aggregation, differences = aggregation_of(server["strategy"], server["momentum"], server["beta"], members)
+        aggregation |= server["optimizer"]
         trimming = {"trimming": (server["beta"], aggregation["max_byzantine"])} if server["beta"] else {}
         # Earlier releases reject settings that they don't know.
         settings = {key: value for key, value in server["settings"].items() if value or key != "node_config"}
@@ -174,7 +175,7 @@ def aggregation_of(strategy: str, momentum: float, beta: float, members: int | N
     """The `[aggregation]` table for a strategy, and how it differs from Flower. Raises `FlowerError`."""
     if strategy not in _RULES:
         clipping = "Secure aggregation clips each value's change in a round to `max_update`, which is 4 by default."
-        return {"secure": "auto"} | ({"momentum": momentum} if momentum else {}), [clipping]
+        return {"secure": "auto", "weighting": "rows"} | ({"momentum": momentum} if momentum else {}), [clipping]
     table, differences = {"rule": _RULES[strategy]}, [f"{strategy} needs at least 4 participants."]
     if strategy == "FedMedian":
         return table, differences

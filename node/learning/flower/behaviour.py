@@ -16,8 +16,11 @@ from node.learning.flower.app import Config, FlowerError
 from node.learning.flower.isolation import run_isolated
 from node.learning.flower.probe import PROBES, Arrays, Nodes, Observation, Probe, Rule, Stopped
 from node.learning.flower.sources import written_keys
+from node.learning.spec.server_optimizers import term_of
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 
 ADVICE: Final = f"Lepton has no server, and reproduces only {', '.join(flower.SUPPORTED)}."
+_ADAPTIVE: Final = {"FedAdam": "adam", "FedYogi": "yogi", "FedAdagrad": "adagrad"}
 _VALUES_MAX: Final = 2_000_000
 """If the rounds of a probe have more values than this in total, it uses a corner of each array."""
 _CORNER: Final = 3
@@ -102,12 +105,26 @@ def declared_rule(run: flower.Run) -> Rule:
         if (name := flower.NAMES.get(base)) is None:
             origin = "" if type(part) is base else f", which extends {base.__name__},"
             raise FlowerError(f"The strategy {own_name}{origin} is not supported. {ADVICE}")
-        if (rate := getattr(part, "server_learning_rate", 1)) != 1:
-            raise FlowerError(f"{own_name} has server_learning_rate = {rate}, but Lepton's server momentum needs 1.")
         if getattr(part, "fraction_train", 1) == 0:
             raise FlowerError(f"{own_name} has fraction_train = 0, so it trains nothing.")
-        rule = Rule(name, part.server_momentum if name == "FedAvgM" else 0, part.beta if name == "FedTrimmedAvg" else 0)
+        try:
+            optimizer = _optimizer_of(name, part)
+        except (TypeError, ValueError) as error:
+            raise FlowerError(f"Lepton cannot use the settings of {own_name}: {error}.") from error
+        momentum = part.server_momentum if name == "FedAvgM" and optimizer is None else 0
+        rule = Rule(name, momentum, part.beta if name == "FedTrimmedAvg" else 0, optimizer)
     return rule
+
+
+def _optimizer_of(name: str, strategy: Any) -> OptimizerTerm | None:
+    if name == "FedAvgM" and strategy.server_learning_rate != 1:
+        rate, momentum = float(strategy.server_learning_rate), float(strategy.server_momentum)
+        return term_of("sgd", {"server_learning_rate": rate, "momentum": momentum})
+    if name not in _ADAPTIVE:
+        return None
+    keys = ("tau",) if name == "FedAdagrad" else ("beta_1", "beta_2", "tau")
+    settings = {"server_learning_rate": float(strategy.eta), **{key: float(getattr(strategy, key)) for key in keys}}
+    return term_of(_ADAPTIVE[name], settings | ({"bias_correction": True} if name == "FedAdam" else {}))
 
 
 def _flower_base(strategy: Any) -> type:

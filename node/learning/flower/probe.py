@@ -12,11 +12,17 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.learning.flower.app import Config
+from node.learning.spec.server_optimizers import optimizer_of
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 
 Arrays = dict[str, NDArray[Any]]
 
 _TOLERANCE: Final = 1e-5
 """Relative to an array's largest value. Flower sums in float32."""
+_ROUNDING: Final = 2e-6
+"""The same for the error that an adaptive optimizer amplifies where changes are small."""
+_ADAPTIVE_TOLERANCE: Final = 0.02
+"""Relative to the step. A rounding error can flip the sign in Yogi's update of its second moment."""
 _ROUNDS_FACTOR_MAX: Final = 10
 """A strategy that runs this many times the requested rounds is considered endless."""
 
@@ -28,6 +34,8 @@ class Rule:
     name: str
     momentum: float = 0
     beta: float = 0
+    optimizer: OptimizerTerm | None = None
+    """`Nodes` applies it to the result of `apply`."""
 
     def apply(self, replies: NDArray[Any], examples: Sequence[int], last_step: NDArray[Any]) -> NDArray[Any]:
         """The next value of an array. The first axis of `replies` is the node."""
@@ -94,6 +102,9 @@ class Nodes:
         self._integers = {key: value for key, value in arrays.items() if value.dtype.kind != "f"}
         self._expected = dict.fromkeys(rules, arrays)
         self._scales = {key: _largest(value) for key, value in arrays.items()}
+        self._states: Arrays = {}
+        self._slack: dict[tuple[Rule, str], NDArray[Any] | float] = {}
+        """What the values of an array may differ by, in addition to `_TOLERANCE`."""
         self.is_checked = False
         """Whether the result of the last round has been seen."""
 
@@ -121,7 +132,21 @@ class Nodes:
             self._scales[key] = max(_largest(stacked), _largest(value), _largest(self._previous[key]))
             for rule, expected in self._expected.items():
                 expected[key] = rule.apply(stacked, examples, value.astype(np.float64) - self._previous[key])
+                if rule.optimizer is not None and key not in self._integers:
+                    step, self._slack[rule, key] = self._step(rule.optimizer, key, expected[key] - value)
+                    expected[key] = value + step
         return replies
+
+    def _step(self, term: OptimizerTerm, key: str, change: NDArray[Any]) -> tuple[NDArray[Any], NDArray[Any] | float]:
+        """The server optimizer's step, and how far Flower's float32 arithmetic may be from it."""
+        optimizer, shape = optimizer_of(term), np.shape(change)
+        state = self._states.setdefault(key, np.zeros((optimizer.slots, np.size(change))))
+        step = optimizer.step(np.ravel(change), state, len(self.observation.train))
+        error = optimizer.server_learning_rate * _ROUNDING * self._scales[key]
+        if (tau := term.values.get("tau")) is None:
+            return step.reshape(shape), error
+        slack = _ADAPTIVE_TOLERANCE * np.abs(step) + error / (np.sqrt(state[-1]) + tau)
+        return step.reshape(shape), slack.reshape(shape)
 
     def evaluate(self, nodes: Sequence[int], models: Sequence[Arrays], configs: Sequence[Config]) -> None:
         """Record one round's evaluate messages. Raises `Stopped`."""
@@ -132,7 +157,7 @@ class Nodes:
     def check(self, model: Arrays) -> None:
         """Keep the rules that give this model. Raises `Stopped` if none does."""
         rules = self.observation.rules
-        matching = [rule for rule in rules if self._matches(model, self._expected[rule])]
+        matching = [rule for rule in rules if self._matches(model, rule)]
         if not matching:
             if not self.observation.train:
                 raise Stopped("changes the initial arrays before it sends them")
@@ -156,12 +181,16 @@ class Nodes:
             return self._integers[key]
         return np.asarray(value + self.probe.steps[node] * self._generator.standard_normal(value.shape, np.float32))
 
-    def _matches(self, model: Arrays, expected: Arrays) -> bool:
+    def _matches(self, model: Arrays, rule: Rule) -> bool:
+        expected = self._expected[rule]
         return model.keys() == expected.keys() and all(
             value.shape == expected[key].shape
             and (
                 key in self._integers
-                or _largest(value.astype(np.float64) - expected[key]) <= _TOLERANCE * self._scales[key]
+                or np.all(
+                    np.abs(value.astype(np.float64) - expected[key])
+                    <= _TOLERANCE * self._scales[key] + self._slack.get((rule, key), 0)
+                )
             )
             for key, value in model.items()
         )

@@ -18,6 +18,9 @@ from node.learning.flower.app import Config, FlowerError, NodeConfig, Settings, 
 from node.learning.flower.behaviour import ADVICE, Behaviour, declared_rule, judge, overridden_methods
 from node.learning.spec.recipe import PARAMETERS_MAX
 
+_TAU_MIN = 1e-5
+"""A few times the precision of an update in a secure job with the default `max_update`."""
+
 
 class _Started(BaseException):
     """Unwinds the ServerApp, past its own `except Exception`."""
@@ -60,12 +63,14 @@ def _describe(request: Config) -> Config:
         arrays = _initial_arrays(run, request, settings)
         behaviour = judge(run, arrays, folder)
     safetensors.numpy.save_file({key: np.array(value, order="C") for key, value in arrays.items()}, request["arrays"])
+    term = behaviour.rule.optimizer
     return {
         "settings": asdict(replace(_with_messages(settings, run, behaviour), array_keys=tuple(arrays))),
         "strategy": behaviour.rule.name,
         "rounds": behaviour.rounds,
         "momentum": behaviour.rule.momentum,
         "beta": behaviour.rule.beta,
+        "optimizer": {} if term is None else {"server_optimizer": term.name, **term.values},
         "differences": [*behaviour.differences, *_differences(run, behaviour, arrays)],
     }
 
@@ -170,6 +175,14 @@ def _differences(run: strategy.Run, behaviour: Behaviour, arrays: runtime.Arrays
     values = [item for config in (*behaviour.train, *behaviour.evaluate) for item in config.items()]
     for key in sorted({key for key, value in values if isinstance(value, str) and _portable(value) != value}):
         yield f"The config's `{key}` was a path on this machine. It is now relative to each member's working directory."
+    if (term := behaviour.rule.optimizer) is not None:
+        if any(key.endswith("running_var") for key in arrays):
+            yield "BatchNorm's running statistics bypass the server optimizer."
+        if (tau := term.values.get("tau", 1)) < _TAU_MIN:
+            yield (
+                f"tau = {tau:g} amplifies rounding errors, which differ from Flower's, in values that barely change. "
+                "Reddi et al. recommend 0.001."
+            )
     if run.setting("accept_failures") is False:
         yield "accept_failures = False is ignored. To require every member in each round, set `minimum`."
     if any(value.dtype == np.float64 for value in arrays.values()):

@@ -23,7 +23,7 @@ from node.learning.flower.app import Config, FlowerError
 from node.learning.flower.isolation import report_progress
 from node.learning.flower.probe import Arrays, Nodes, Stopped
 
-SUPPORTED: Final = ("FedAvg", "FedProx", "FedAvgM", "FedMedian", "FedTrimmedAvg")
+SUPPORTED: Final = ("FedAvg", "FedProx", "FedAvgM", "FedAdam", "FedYogi", "FedAdagrad", "FedMedian", "FedTrimmedAvg")
 TYPES: Final = (strategies.Strategy, legacy_strategies.Strategy)
 NAMES: Final = {getattr(module, name): name for module in (strategies, legacy_strategies) for name in SUPPORTED}
 _FIRST_NODE_ID: Final = 2
