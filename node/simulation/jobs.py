@@ -14,13 +14,15 @@ from node.authoring.files.protection_tables import AggregationTable
 from node.base.limits import GROUP_IDS
 from node.base.types import OrgId
 from node.learning.script.environment import ScriptError
+from node.learning.script.layout import SCRIPT_FOLDER
 from node.learning.spec.families import SCRIPT
 from node.learning.spec.job import JobSpec
 from node.ledger.protocol import LATEST
 from node.programs.bundle import files_in
 from node.simulation import console
 from node.simulation.partition import SiteData, sites_of
-from node.simulation.processes import preload, reserve_script_process
+from node.simulation.preloading import preload
+from node.simulation.processes import reserve_script_process
 from node.simulation.request import Request, SimulationError
 
 
@@ -69,11 +71,12 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
         sites = sites_of(request, None, note, partitions_itself=path.is_dir())
         file = Path(tempfile.mkdtemp(), "job.toml")
         if path.is_dir():
-            for difference in _draft_flower(request, file, sites):
-                note(difference)
+            notes = _draft_flower(request, file, sites)
         else:
             script = path.resolve()
-            _draft_script(request, file, sites[0])
+            notes = _draft_script(request, file, sites[0])
+        for line in notes:
+            note(line)
         document = _document(file, request.settings)
     else:
         file, document = path, _document(path, request.settings)
@@ -86,8 +89,20 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     if spec.claims_start:
         raise SimulationError("a job that continues another cannot be simulated; remove `start` from [recipe]")
     source = None if spec.program is None else spec.program.source
-    preload(spec.family, files_in(source) if source else {})
+    if script is None:
+        preload(spec.family, *_modules_of(spec))
     return Job(request, file, document, proposal, tuple(OrgId(site.name) for site in sites), source, script), sites
+
+
+def _modules_of(spec: JobSpec) -> tuple[dict[str, str], str]:
+    """The user's code in a job, by the paths from which it is imported, and the module that runs first."""
+    if spec.program is None:
+        return {}, ""
+    files = files_in(spec.program.source)
+    if not spec.family.is_resident:
+        return files, next(iter(files))
+    own = {name.removeprefix(f"{SCRIPT_FOLDER}/"): text for name, text in files.items()}
+    return own, str(spec.program.config["script"])
 
 
 def _check_options(request: Request) -> None:
@@ -106,18 +121,20 @@ def _check_options(request: Request) -> None:
         raise SimulationError("--run-config and --node-config apply only to a Flower app's folder")
 
 
-def _draft_script(request: Request, file: Path, first: SiteData) -> None:
+def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     arguments, script = list(request.arguments), request.job.resolve()
     # Otherwise all sites would read the file that an argument names.
     for path in {path.resolve() for _, path in request.data} - {first.path}:
         arguments = [portable_argument(word, path, {}) for word in arguments]
-    preload(SCRIPT, script_sources(script, ()))
+    preload(SCRIPT, script_sources(script, ()), script.name)
     reserve_script_process("draft", script)
     console.announce("draft")
+    has_metric = any(name.startswith("recipe.metric") for name in request.settings)
     try:
-        draft_script(script, file, first.path, arguments, files=request.files, name="simulation", runs_unedited=True)
+        draft = draft_script(script, file, first.path, arguments, files=request.files, runs_unedited=not has_metric)
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
+    return [line for line in draft.notes if not (has_metric and line.startswith(("The job's result", "Set `metric`")))]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

@@ -4,11 +4,9 @@ On Linux they are forks of a process that has imported torch, but has run nothin
 context don't survive a fork. Elsewhere, system libraries are not safe to fork, so each is a new interpreter.
 """
 
-import ast
 import atexit
 import gc
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -16,64 +14,24 @@ import threading
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from importlib import import_module
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import IO, Any, Final, NoReturn
 from weakref import WeakSet
 
-from node.base.collector import permanent_imports
-from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.script.process import Child, starters
-from node.learning.spec.families import Family
 from node.simulation import console
 
 FORK_VARIABLE: Final = "LEPTON_SIMULATION_FORK"
 """Set it to 0 to start a new interpreter for each site on Linux too."""
-_LIBRARIES: Final = frozenset(
-    ("torch", "torchvision", "torchmetrics", "lightning", "pytorch_lightning", "transformers", "peft", "flwr")
-) | {"sklearn", "scipy", "pandas"}
-"""Slow to import, and safe to import before a fork and before the generators are seeded."""
-_SETS_VARIABLE: Final = re.compile(r"environ(\[.*\] *=[^=]|\.setdefault|\.update)|putenv|load_dotenv")
 _pipes: Final[WeakSet[IO[bytes]]] = WeakSet()
 """This process's ends of its forks' pipes. A fork sees the end of its input only if no other fork holds them."""
+random_state: Final[list[Any]] = []
+"""The state of `random` that a script would have after the imports that were preloaded for it, if any."""
 
 
-def preload(family: Family, sources: Mapping[str, str]) -> None:
-    """Import what every site would: the worker, and the large libraries that the user's `sources` import."""
-    if family.owns_loop:
-        os.environ.update(OFFLINE_ENVIRONMENT)
-    if not _forks():
-        return
-    with permanent_imports():
-        import_module("node.learning.worker.process")
-        import_module(f"node.learning.backends.{family.backend}")
-        if family.runs_program:
-            # The first optimizer imports Dynamo, which takes as long as torch.
-            for name in ("torch._dynamo", "node.learning.script.runner", "node.learning.script.loop"):
-                import_module(name)
-        # A library may read a variable when it is imported.
-        if any(map(_SETS_VARIABLE.search, sources.values())):
-            return
-        own = {part.removesuffix(".py") for name in sources for part in name.split("/")}
-        for name, text in sources.items():
-            # The site reports a mistake in the user's code, with its traceback.
-            with suppress(Exception):
-                for statement in ast.parse(text).body if name.endswith(".py") else ():
-                    if (imported := _imported_by(statement)) and imported <= _LIBRARIES - own:
-                        exec(compile(ast.Module([statement], []), name, "exec"), {})
-
-
-def _imported_by(statement: ast.stmt) -> set[str]:
-    match statement:
-        case ast.Import(names=names):
-            return {alias.name.partition(".")[0] for alias in names}
-        case ast.ImportFrom(module=str(module), level=0):
-            return {module.partition(".")[0]}
-    return set()
-
-
-def _forks() -> bool:
+def forks() -> bool:
+    """Whether new processes are forks of this one."""
     torch = sys.modules.get("torch")
     has_cuda = torch is not None and torch.cuda.is_initialized()
     return sys.platform == "linux" and os.environ.get(FORK_VARIABLE) != "0" and not has_cuda
@@ -81,7 +39,7 @@ def _forks() -> bool:
 
 def start_process() -> Child:
     """Start a process that waits for `run_in`. The caller must have no other threads."""
-    if _forks():
+    if forks():
         return _Fork()
     command = [sys.executable, "-P", "-m", __name__]
     descriptors = [int(os.environ[console.INPUT_VARIABLE])]
@@ -127,7 +85,7 @@ def _run_script(arguments: list[str], environment: Mapping[str, str], cwd: Path)
     os.environ.update(environment)
     torch.set_num_threads(int(environment["OMP_NUM_THREADS"]))
     sys.argv, sys.dont_write_bytecode = ["runner", *arguments], True
-    runner.main()
+    runner.main(*random_state)
 
 
 class _Fork:

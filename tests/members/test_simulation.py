@@ -101,6 +101,9 @@ async def test_a_built_in_program(tmp_path):
 async def test_a_script(tmp_path, is_live):
     data = [write_data(tmp_path / f"rows-{seed}.pt", seed, 100 + 200 * seed) for seed in range(2)]
     script, file = write_script(tmp_path / "script"), tmp_path / "job.toml"
+    # Importing SciPy draws from `random`, and the simulator does that before the script starts.
+    source = script.read_text().replace("manual_seed(7)", "manual_seed(random.getrandbits(32))")
+    script.write_text(f"import random\nimport scipy.stats\n{source}")
     arguments = ["--data", str(data[0]), "--exclude", "head.*"]
     await asyncio.to_thread(draft_script, script, file, data[0], arguments)
     make_reproducible(file)

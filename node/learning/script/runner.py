@@ -1,6 +1,7 @@
 """Runs a script as `python SCRIPT ARGUMENT...` would, connected to the process that started this one."""
 
 import os
+import random
 import runpy
 import sys
 import traceback
@@ -20,8 +21,11 @@ READ_FILES_MAX: Final = 100_000
 _network_use: set[str] = set()
 
 
-def main() -> None:
-    """The arguments are the script's path and its own arguments."""
+def main(random_state: Any = None) -> None:
+    """The arguments are the script's path and its own arguments.
+
+    `random_state` is that of `random` after the script's imports, if they have run already: libraries draw from it.
+    """
     del sys.argv[0]
     folder = Path(sys.argv[0]).parent
     requests, reply = connect(waiting_max=1)
@@ -30,6 +34,8 @@ def main() -> None:
     sys.addaudithook(_audit)
     # A random split, or a frozen random layer, must be the same after a restart and in a later job.
     seed_everything(0)
+    if random_state is not None:
+        random.setstate(random_state)
     try:
         with temporary_dataset_cache(os.environ[DATA_VARIABLE]):
             runpy.run_path(sys.argv[0], run_name="__main__")
