@@ -26,6 +26,7 @@ from tests.tools.bench.regression import measure_far_apart, measure_large, measu
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
 from tests.tools.bench.sharing import measure_sharing
+from tests.tools.bench.simulation import measure_simulation
 from tests.tools.bench.sources import measure_sources
 from tests.tools.bench.startup import COMMANDS, measure_startup
 from tests.tools.bench.state import measure_state
@@ -114,6 +115,9 @@ def _priority(priority: str) -> Benchmark:
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
     "startup": Benchmark(tuple(COMMANDS), lambda place: measure_startup(place.root)),
+    "simulate": Benchmark(
+        ("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root), seconds_max=900
+    ),
     "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),

@@ -102,6 +102,7 @@ def test_the_parts_give_the_figures_that_were_promised():
     assert {name: part.metrics for name, part in PARTS.items()} == {
         "daemon": ("daemon_idle_mb",),
         "startup": ("help_over_imports", "status_over_imports", "job_list_over_imports", "study_list_over_imports"),
+        "simulate": ("simulate_over_loop",),
         "consensus": ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         "consensus-training": ("latency_p99_training_over_idle",),
         "consensus-traffic": ("messages_over_ideal", "bytes_over_ideal"),
