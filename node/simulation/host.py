@@ -60,13 +60,16 @@ def _simulate(request: Request) -> Simulation:
     report = Report()
     job, data = read_job(request, report.note)
     if request.baselines and not job.spec.holds_out:
-        advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
-        raise SimulationError(f"--baselines compares models on validation rows, but the job has none; {advice}")
+        raise SimulationError(f"--baselines needs scores, but the job has none; {job.validation_advice}")
     if request.out is not None:
         from node.simulation.export import check_export, export
 
         check_export(job.spec.family, request.out)
-    job, selection, outputs = with_start(job, data[0]), job.spec.selection, request.outputs
+    outputs = request.outputs
+    # A script might resume from an earlier run's checkpoint.
+    if used := [one.name for one in data if outputs is not None and any((outputs / one.name).glob("*"))]:
+        raise SimulationError(f"{outputs}/{used[0]} is not empty; remove it, or choose another folder with --outputs")
+    job, selection = with_start(job, data[0]), job.spec.selection
     with ExitStack() as stack:
         sites = [SimulatedSite(job, one, one.name, outputs and outputs.absolute() / one.name) for one in data]
         for site in sites:

@@ -50,6 +50,14 @@ class Job:
         """The recipe."""
         return JobSpec.lenient(self.proposal.terms.recipe)
 
+    @property
+    def validation_advice(self) -> str:
+        """How a job that holds out nothing can get scores."""
+        if not self.spec.family.is_resident:
+            return "add --set recipe.held_out=true"
+        metric = """--set 'recipe.metric={name="accuracy", direction="maximize"}'"""
+        return f"give lepton.rounds an `evaluate` that returns a loss, or name its metric: {metric}"
+
     def without_federation(self) -> "Job":
         """The job of one site that shares nothing, and so needs no aggregation and no noise."""
         document = {name: self.document[name] for name in ("name", "purpose", "rounds", "recipe")}
@@ -134,7 +142,8 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
         draft = draft_script(script, file, first.path, arguments, files=request.files, runs_unedited=not has_metric)
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
-    return [line for line in draft.notes if not (has_metric and line.startswith(("The job's result", "Set `metric`")))]
+    # The others describe the job file, which the settings may change.
+    return [line for line in draft.notes if "--file" in line or "stay at each member" in line]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

@@ -155,7 +155,7 @@ def _classes(labels: Sequence[str]) -> np.ndarray[Any, Any]:
         numbers = np.array([np.nan if not label or is_na(label) else float(label) for label in labels])
     except ValueError:
         return classes
-    return np.digitize(numbers, np.nanquantile(numbers, np.arange(1, QUANTILES) / QUANTILES))
+    return np.asarray(np.digitize(numbers, np.nanquantile(numbers, np.arange(1, QUANTILES) / QUANTILES)))
 
 
 def assign_sites(classes: np.ndarray[Any, Any], count: int, skew: float | None, seed: int) -> np.ndarray[Any, Any]:

@@ -47,8 +47,7 @@ class Report:
         """Explain a result that has no score, or not the best one."""
         scored = {scores.round: scores.score for scores in rounds if scores.score is not None}
         if not job.spec.holds_out:
-            advice = "pass `evaluate` to lepton.rounds" if job.script else "add --set recipe.held_out=true"
-            self.note(f"The job has no validation rows. For scores, {advice}.")
+            self.note(f"The job has no scores. For them, {job.validation_advice}.")
         elif not scored:
             self.note(f"No site could compute {job.spec.selection.name} on its validation rows.")
         elif view.exact or view.privacy_cost is not None:
