@@ -12,6 +12,7 @@ from typing import Final
 from node.base.collector import permanent_imports
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.spec.families import FLOWER, Family
+from node.learning.worker.messages import parse_request
 from node.simulation.processes import forks, random_state
 
 _LIBRARIES: Final = frozenset(
@@ -28,6 +29,7 @@ def preload(family: Family, sources: Mapping[str, str], entry: str) -> None:
         return
     with permanent_imports():
         import_module("node.learning.worker.process")
+        parse_request({"do": "load"})  # builds its validator
         import_module(f"node.learning.backends.{family.backend}")
         if not family.runs_program:
             return

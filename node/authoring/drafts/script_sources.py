@@ -84,8 +84,8 @@ def requirements_of(sources: Mapping[str, str], loaded: Collection[Path]) -> lis
     own = {name.removesuffix(".py").partition("/")[0] for name in sources}
     used = {path.parent.name if path.stem == "__init__" else path.name.partition(".")[0] for path in loaded}
     imported = {module[0] for name, text in sources.items() for module in _imports(name, text)}
-    distributions = packages_distributions()
     names = (imported & used) - own - {*_ALWAYS_INSTALLED, *sys.stdlib_module_names}
+    distributions = packages_distributions() if names else {}
     # Several distributions share a namespace package.
     return sorted({distributions[name][0] for name in names if len(set(distributions.get(name, ()))) == 1})
 
@@ -96,7 +96,8 @@ def _is_own(path: Path, folder: Path) -> bool:
 
 def _is_inside(path: Path, folder: Path) -> bool:
     """Whether a file is the user's. The folder may also hold a virtual environment, or a checkout of Lepton."""
-    if folder not in path.parents or not path.is_file():
+    # Thousands of modules pass through here, and `Path.parents` is slow.
+    if not str(path).startswith(os.path.join(folder, "")) or not path.is_file():
         return False
     parts = path.relative_to(folder).parts
     return "site-packages" not in parts and parts[0] not in ("lepton", "node") and not _is_python(path, folder)

@@ -37,7 +37,7 @@ def round_secret(recipe: Recipe) -> str | None:
 
 def seed_everything(seed: int) -> None:
     """Seed the global generators of torch, NumPy and `random`, and NumPy generators that are created without a seed."""
-    torch.manual_seed(seed)
+    _seed_torch(seed)
     np.random.seed([seed % 2**32, (seed >> 32) % 2**32])
     random.seed(seed)
     # A data loader reseeds `random` in each worker and epoch.
@@ -90,12 +90,19 @@ def _fill_generators(key: bytes) -> None:
     _set_numpy_entropy(secrets.randbits)
     # A GPU's generator takes all 64 bits, but the CPU's only 32.
     seed = int.from_bytes(derive(b"torch", 8))
-    state = torch.manual_seed(seed).get_state()
+    state = _seed_torch(seed).get_state()
     words = state.numpy().view(np.uint64)[_TORCH_STATE]
     if words[0] != seed % 2**32:
         raise LearnerError(f"Cannot seed the generator of torch {torch.__version__}. Install a supported version.")
     words[:] = np.frombuffer(derive(b"torch state", 4 * len(words)), np.uint32)
     torch.set_rng_state(state)
+
+
+def _seed_torch(seed: int) -> torch.Generator:
+    # `torch.manual_seed` formats a stack trace for each kind of accelerator, even in a build that has none.
+    if torch.accelerator.current_accelerator() is None:
+        return torch.default_generator.manual_seed(seed)
+    return torch.manual_seed(seed)
 
 
 def _set_numpy_entropy(randbits: Callable[[int], int]) -> None:
