@@ -3,6 +3,7 @@
 import hashlib
 import re
 import tempfile
+import unicodedata
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ from node.learning.data.table import read_table
 from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Recipe
 from node.simulation.request import Request, SimulationError
-from node.tables import is_na
+from node.tables import fold, is_na
 from node.tables.matching import match_names
 
 CLASSES_MAX: Final = 100
@@ -88,7 +89,8 @@ def _numbered(count: int) -> list[str]:
 
 def _as_names(texts: Sequence[str]) -> list[str] | None:
     """The texts as organisations' names, if those are valid and distinct."""
-    names = [re.sub("[^a-z0-9_-]+", "-", text.lower()).strip("-_") for text in texts]
+    plain = (re.sub("[\u0300-\u036f]", "", unicodedata.normalize("NFKD", text.casefold())) for text in texts)
+    names = [re.sub("[^a-z0-9_-]+", "-", text).strip("-_") for text in plain]
     return names if all(map(is_org_id, names)) and len(set(names)) == len(names) else None
 
 
@@ -107,13 +109,15 @@ def _divide(request: Request, path: Path, recipe: Recipe | None, note: Callable[
     if path.is_dir() or path.suffix.lower() not in TABLE_KINDS:
         raise SimulationError(f"cannot divide {path}, which is not a table; give --data once for each site")
     table = read_table(path, request.read_as, recipe)
+    if not len(table):
+        raise SimulationError(f"{path} has no rows")
     if request.split_by:
-        values = _column(table, request.split_by, path)
+        values = list(map(fold, _column(table, request.split_by, path)))
         if empty := values.count(""):
             raise SimulationError(f"{request.split_by} is missing in {empty:,} rows of {path}; fill in or remove them")
         distinct, places = np.unique(values, return_inverse=True)
         if len(distinct) > PARTICIPANTS_MAX:
-            raise SimulationError(f"{request.split_by} has {len(distinct):,} values, but a job at most 64 sites")
+            raise SimulationError(f"{request.split_by} has {len(distinct):,} values, but a job has at most 64 sites")
         if (names := _as_names(distinct.tolist())) is None:
             names = _numbered(len(distinct))
             note(", ".join(f"{name} is {value}" for name, value in zip(names, distinct, strict=True)))
