@@ -325,7 +325,8 @@ def _count(combined: Any, limits: list[float], argument: str) -> Iterator[int]:
     """The number of examples that each loader provides in an epoch of at most `limits` batches."""
     for given, given_limit in zip(combined.flattened, limits, strict=True):
         # Rounds of a fixed length get through all of the data.
-        loader, limit = (given.loader, math.inf) if isinstance(given, RoundBatches) else (given, given_limit)
+        loader: Any = given.loader if isinstance(given, RoundBatches) else given
+        limit = given_limit if loader is given else math.inf
         dataset, batch_sampler = getattr(loader, "dataset", None), getattr(loader, "batch_sampler", None)
         batch_size = getattr(batch_sampler, "batch_size", None)
         if not isinstance(dataset, Sized) or (batch_size is None and limit < len(loader)):

@@ -1,0 +1,58 @@
+"""The worker's side of a script: what it takes from the job's settings, and what it exports."""
+
+import pytest
+import safetensors.torch
+import torch
+
+from node.learning.adapter.stand_in import StandIn
+from node.learning.script import program
+from node.learning.script.environment import ScriptError
+from node.learning.script.layout import Layout
+from tests.members.test_folder_programs import write
+
+NAME = "_orig_mod.weight"
+SCRIPT = """
+import lepton, torch
+model, head = torch.nn.ModuleDict({"_orig_mod": torch.nn.Linear(1, 1, bias=False)}), torch.nn.Linear(1, 1)
+for _ in lepton.rounds(model, examples=5):
+    head(torch.ones(1)).backward()
+    torch.optim.SGD(head.parameters(), 0.1).step()
+"""
+CONFIG = {"script": "train.py", "files": {}, "initial_arrays": "initial", "round": 1}
+
+
+@pytest.fixture
+def script(tmp_path, monkeypatch):
+    layout = Layout({NAME: "float32[1, 1]"}, {}, {}, [], [], None, True)
+    folder = write(tmp_path / "program", {"model.json": layout.encode(), "training-script/train.py": SCRIPT})
+    monkeypatch.setattr(program, "site", program.Site())
+    monkeypatch.chdir(tmp_path)
+    yield program.ScriptProgram(str(folder / "program.py"))
+    program.stop()
+
+
+def stand_in():
+    model = StandIn()
+    model.add_tensor(NAME, torch.ones(1, 1), is_parameter=True)
+    return model
+
+
+def test_an_export_without_the_script_has_the_names_before_compilation(script):
+    assert list(safetensors.torch.load(script.state_dict(stand_in()))) == ["weight"]
+
+
+@pytest.mark.parametrize("names", [["../model.json"], ["/train.py"], [1], "train.py"])
+def test_only_the_scripts_own_files_can_appear_in_the_working_directory(names, script):
+    with pytest.raises(ScriptError, match="`working_files` must be a list of files"):
+        script.load_data("data", CONFIG | {"working_files": names})
+
+
+@pytest.mark.slow
+def test_parameters_outside_the_model_fail_only_a_job_from_a_new_draft(script):
+    script.load_data("data", CONFIG)
+
+    script.train(stand_in(), None, CONFIG)
+    program.stop()
+
+    with pytest.raises(ScriptError, match=r"An optimizer trains `head\.weight`, `head\.bias`"):
+        script.train(stand_in(), None, CONFIG | {"script_version": 2})
