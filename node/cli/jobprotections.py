@@ -11,7 +11,7 @@ from node.api import Member
 from node.app.jobs.protections import TOPICS
 from node.app.jobs.terms import describe_terms
 from node.authoring.files.about_table import about_rows
-from node.cli.basics import CommandError, print_note, print_table
+from node.cli.basics import CommandError, print_note, print_table, print_text
 from node.cli.boosting import constraint_rows
 from node.cli.common import interruptible
 from node.common.budgets import NOT_CHARGED
@@ -31,7 +31,7 @@ def print_averaging(job: Mapping[str, Any]) -> None:
     """Print a job's server optimizer, if it has one, and its weights."""
     for topic, text in describe_terms(job):
         if topic in ("Server optimizer", "Weights"):
-            print_note(f"{topic}: {text}.")
+            print_text(f"{topic}: {text}.")
 
 
 def print_waived_protections(recipe: Any) -> None:

@@ -47,6 +47,8 @@ def protect(scenario: Scenario, options: Protections) -> Scenario:
         aggregation.pop("max_update", None)
     if options.rule == "fedavg":
         aggregation.pop("max_byzantine", None)
+    elif options.rule is not None:
+        aggregation.pop("weighting", None)
     return replace(scenario, settings=settings | ({"aggregation": aggregation} if aggregation else {}))
 
 

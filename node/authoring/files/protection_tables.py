@@ -274,7 +274,9 @@ def _paths(value: Any, prefix: str = "") -> Iterator[str]:
 
 def _intended_table(name: str) -> str | None:
     words = re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).casefold())
-    matches = get_close_matches("_".join(words), _TABLE_OF, n=1, cutoff=_SIMILARITY_MIN)
+    # `weighting` resembles the recipe's `weight`, which has its own advice.
+    candidates = [key for key in _TABLE_OF if key != "weighting" or name == key]
+    matches = get_close_matches("_".join(words), candidates, n=1, cutoff=_SIMILARITY_MIN)
     for word in words:
         matches += get_close_matches(word, _STRONG_WORDS, cutoff=_SIMILARITY_MIN)
     return _TABLE_OF[matches[0]] if matches else None

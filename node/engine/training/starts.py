@@ -108,7 +108,8 @@ class StartFiles:
             f"{job.name} is waiting for its initial model from {job.proposer}, which must be online. "
             f"To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
         )
-        if not self.path(job.id).exists() or job.options.server_optimizer is not None:
+        optimizer = job.options.server_optimizer
+        if not self.path(job.id).exists() or (optimizer is not None and optimizer.start is not None):
             self._notes[job.id] = note
         self._watches[job.id] = watch
         try:

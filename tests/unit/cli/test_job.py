@@ -30,6 +30,9 @@ JOB = {
     "notes": [],
     "start_with": None,
     "queued_behind": [],
+    "aggregation": {"rule": "fedavg", "bits": 24, "momentum": 0, "max_update": None},
+    "deadline_ms": 5_000,
+    "weight_cap": 1,
 }
 STATUS = {
     "height": 3,

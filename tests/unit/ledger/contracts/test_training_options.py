@@ -8,6 +8,7 @@ from node.base.codec import encode
 from node.ledger.contracts import training as t
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import Rejected
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.contracts.training.options import NAMED_TERMS_MAX, TERM_BYTES_MAX, parse_options
 from node.testing.contract_bench import ContractBench
 
@@ -37,7 +38,7 @@ def test_a_job_has_the_proposed_options(options):
 def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
     options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
-    options = replace(options, about=About(contact="a"))
+    options = replace(options, about=About(contact="a"), server_optimizer=OptimizerTerm("a", "{}"))
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "about": f"01{0:08x}{1:08x}61{0:08x}{0:08x}",
@@ -49,6 +50,7 @@ def test_the_encoding_of_each_term_is_fixed():
         "patience": f"01{2:016x}",
         "privacy_cost": f"01{5:016x}",
         "privacy_unit": f"01{2:08x}{b'id'.hex()}",
+        "server_optimizer": f"01{1:08x}61{2:08x}7b7d00",
         "start_with": f"01{3:016x}",
         "study": f"01{0:064x}",
     }
