@@ -111,7 +111,11 @@ def test_a_proposal_says_how_to_approve_it(output_of):
     ],
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
-    assert output_of("approve", "3f9a", "--data", "rows.csv", job=job) == [f"Approved job 3f9a. {next_step}", RECEIPT]
+    weights = [] if "Waiting" in next_step else ["Weights: equal."]
+
+    printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
+
+    assert printed == [*weights, f"Approved job 3f9a. {next_step}", RECEIPT]
 
 
 def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
