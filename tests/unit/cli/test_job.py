@@ -111,7 +111,7 @@ def test_a_proposal_says_how_to_approve_it(output_of):
     ],
 )
 def test_an_approval_says_what_comes_next(output_of, job, next_step):
-    weights = [] if "Waiting" in next_step else ["Weights: equal."]
+    weights = ["Weights: equal."] if isinstance(job, dict) and "Waiting" not in next_step else []
 
     printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
