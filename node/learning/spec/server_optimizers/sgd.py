@@ -31,4 +31,5 @@ class Optimizer(ServerOptimizer):
         if not self.momentum:
             return self.server_learning_rate * change
         velocity = state[0] = self.momentum * state[0] + change
-        return self.server_learning_rate * (change + self.momentum * velocity if self.nesterov else velocity)
+        direction: Float64s = change + self.momentum * velocity if self.nesterov else velocity
+        return self.server_learning_rate * direction
