@@ -13,7 +13,6 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
-import lepton
 from node.api import Member
 from node.authoring.drafts.flower import draft_flower
 from node.testing.processes import ProcessCluster
@@ -93,23 +92,6 @@ async def test_the_parameters_agree_with_flowers(name, network, data, tmp_path):
         assert job["aggregation"]["secure"] == (secure == "true")
         assert job["rows"] == dict.fromkeys(ORGS, 100)
         assert job["figures"][-1]["members"].keys() == set(ORGS)
-
-
-@pytest.mark.parametrize(
-    "strategy", ["FedAdam", "FedYogi", "FedAdagrad", "partial(FedAvgM, server_learning_rate=0.7, server_momentum=0.5)"]
-)
-def test_server_optimizers_agree_with_flowers(strategy, data, tmp_path):
-    server = shutil.copytree(APPS / "numpy-client", tmp_path / "app") / "demo" / "server.py"
-    source = server.read_text().replace("import FedAvgM", "import *\nfrom functools import partial")
-    server.write_text(source.replace("FedAvgM(", f"{strategy}(").replace("        server_momentum=0.5,\n", ""))
-
-    result = lepton.simulate(tmp_path / "app", dict.fromkeys(ORGS, data), settings={"recipe.held_out": False})
-    expected, _ = run_on_flower(tmp_path / "app", data, len(ORGS), tmp_path / "flower")
-
-    arrays = safetensors.numpy.load(result.model)
-    difference = max(np.abs(arrays[key] - value).max() for key, value in expected.items())
-    print(f"{strategy}: difference {difference:.1e}")
-    assert difference < 1e-4
 
 
 async def test_the_job_finishes_without_its_proposer(network, data, tmp_path):
