@@ -7,6 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.queries.near_ties import merge_near_ties
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.cells import cell_codes
 from node.analytics.queries.regression.design import Design
@@ -43,8 +44,8 @@ class CoxProcedure(ModelProcedure):
         }
 
     def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
-        query = self._query
-        return [] if query.start is None else [frame.numbers[query.start] < frame.numbers[query.time]]
+        start, stop = _times(self._query, frame)
+        return [] if start is None else [start < stop]
 
     def _requirements(self) -> list[str]:
         query = self._query
@@ -104,11 +105,16 @@ def _is_event(analysis: Analysis, query: Cox, frame: Frame) -> NDArray[np.bool_]
     return np.asarray(frame.codes[query.event] == event_code(analysis.plan, query))
 
 
+def _times(query: Cox, frame: Frame) -> tuple[Array | None, Array]:
+    """The times of entry and exit. Risk sets are within a site, so only its own near ties matter."""
+    times = merge_near_ties(np.array([frame.numbers[name] for name in (query.start, query.time) if name is not None]))
+    return None if query.start is None else times[0], times[-1]
+
+
 def _strata(analysis: Analysis, query: Cox, frame: Frame) -> Iterator[tuple[NDArray[np.intp], RiskSets]]:
     """The rows and the risk sets of each stratum that has an event."""
     codes, is_event = cell_codes(analysis, frame, query.strata), _is_event(analysis, query, frame)
-    order = np.argsort(codes, kind="stable")
+    order, (start, stop) = np.argsort(codes, kind="stable"), _times(query, frame)
     for rows in np.split(order, np.flatnonzero(np.diff(codes[order])) + 1):
         if is_event[rows].any():
-            start = None if query.start is None else frame.numbers[query.start][rows]
-            yield rows, RiskSets(start, frame.numbers[query.time][rows], is_event[rows])
+            yield rows, RiskSets(None if start is None else start[rows], stop[rows], is_event[rows])
