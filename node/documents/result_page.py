@@ -24,6 +24,8 @@ from node.analytics.reports.format1.inputs import read_analysis
 from node.analytics.reports.format1.render.markup import Markup, join, tag
 from node.analytics.reports.format1.render.page import UNVERIFIABLE, as_page, facts
 from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format4 import build as format4
+from node.analytics.reports.format4 import inputs as inputs4
 from node.analytics.sums.state import Withheld, read_outcome
 from node.base import crypto
 from node.base.codec import encode
@@ -40,6 +42,7 @@ _REPORTS: Final[dict[int, tuple[Callable[..., Any], Callable[..., Report]]]] = {
     1: (read_analysis, format1.build_report),
     2: (read_analysis, format2.build_report),
     3: (format3.read_analysis, format3.build_report),
+    4: (inputs4.read_analysis, format4.build_report),
 }
 """How each format reads a plan and a query, and builds the report."""
 FORMAT: Final = max(_REPORTS)

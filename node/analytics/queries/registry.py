@@ -28,6 +28,7 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
 
 def procedure_for(analysis: Analysis) -> Procedure:
     """Validate a query against its plan. Raises `AnalyticsError`."""
+    analysis.check_version()
     analysis.check_names()
     return _PROCEDURES[analysis.query.kind](analysis)
 

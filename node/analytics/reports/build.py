@@ -2,8 +2,9 @@
 
 from collections.abc import Collection
 
-from node.analytics.reports import format3
 from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format4 import build as format4
+from node.analytics.reports.format4.inputs import read_analysis
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.procedure import Result
 
@@ -15,4 +16,4 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
     """
     plan = analysis.plan.model_dump(exclude_defaults=True)
     query = {"kind": analysis.query.kind, **analysis.query.model_dump(exclude_defaults=True)}
-    return format3.build_report(result, format3.read_analysis(plan, query, analysis.k), incomplete)
+    return format4.build_report(result, read_analysis(plan, query, analysis.k), incomplete)

@@ -3,12 +3,15 @@
 from abc import abstractmethod
 
 from node.analytics.spec.fields import Name, Strict
+from node.analytics.spec.plan import Conditions
 
 
 class BaseQuery(Strict):
     """A query about one cohort."""
 
     cohort: Name = "all"
+    where: Conditions = ()
+    """Further conditions on the cohort's rows. Guarded studies reject them."""
 
     @property
     @abstractmethod

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
-from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, ValidationError, model_validator
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
 from node.analytics.spec.conditions import CONDITION_CHARACTERS_MAX, ORDERINGS, as_number, parse_condition
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import unknown
@@ -29,8 +30,6 @@ TIME_GRID_MAX = 1_000
 CODES_MAX = 16
 COHORTS_MAX = 128
 CONDITIONS_MAX = 16
-CHECKBOX_SINCE = 4
-"""The protocol version from which all members can read `checkbox`."""
 K_DEFAULT = 5
 K_MIN = 3
 K_MAX = 1_000
@@ -53,6 +52,16 @@ def _distinct(names: tuple[str, ...]) -> tuple[str, ...]:
 _Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
 _Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(_distinct)]
 _Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX), AfterValidator(safe_text)]
+Conditions = Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)]
+
+
+def _available(level: object) -> object:
+    if level == "private":
+        raise ValueError('differentially private statistics are not available yet: choose "guarded" or "exact"')
+    return level
+
+
+Disclosure = Literal["guarded", "exact"]
 
 
 class NumericColumn(Strict):
@@ -103,7 +112,7 @@ Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind"
 class Cohort(Strict):
     """A named set of rows."""
 
-    where: Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)] = ()
+    where: Conditions = ()
     """Conditions that all hold, such as `age >= 65`, or `entry < exit` for two numeric columns."""
     complete: Annotated[tuple[Name, ...], Field(max_length=COLUMNS_MAX), AfterValidator(_distinct)] = ()
     """Columns in which the cohort has no missing values."""
@@ -112,6 +121,8 @@ class Cohort(Strict):
 class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
+    disclosure: Annotated[Disclosure, BeforeValidator(_available)] = "guarded"
+    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md."""
     k: int = Field(default=K_DEFAULT, ge=K_MIN, le=K_MAX, strict=True)
     """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
@@ -160,14 +171,14 @@ class Plan(Strict):
 
     def why_too_new(self, protocol: int) -> str:
         """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
-        for name, column in self.columns.items():
-            if isinstance(column, CategoricalColumn) and column.checkbox and protocol < CHECKBOX_SINCE:
-                return (
-                    f"columns.{name}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network has "
-                    f"{protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
-                    'lepton data convert (type = "checkbox")'
-                )
-        return ""
+        if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
+            return ""
+        table, _, key = part.rpartition(".")
+        fill = ', and fill in the empty cells with lepton data convert (type = "checkbox")' if key == "checkbox" else ""
+        return (
+            f"{table and f'{table}: '}`{key}` needs protocol version {NEWER_SINCE}, but the network has {protocol}. "
+            f"Run `lepton network upgrade`. Or remove that line{fill}"
+        )
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -178,12 +189,13 @@ class Plan(Strict):
                 for column in cohort.complete:
                     self.column(column)
                 for text in cohort.where:
-                    self._check_condition(text)
+                    self.check_condition(text)
             except AnalyticsError as error:
                 raise ValueError(f"cohorts.{name}: {error}") from error
         return self
 
-    def _check_condition(self, text: str) -> None:
+    def check_condition(self, text: str) -> None:
+        """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
         if isinstance(self.column(condition.column), NumericColumn):
             if condition.other is not None:

@@ -5,6 +5,8 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.names import unknown
@@ -61,8 +63,35 @@ class Analysis:
         """The smallest number of rows in a cell or cohort."""
         return self.plan.k if self.is_protected else 1
 
+    @property
+    def is_guarded(self) -> bool:
+        """Whether the rules of guarded studies apply: not in an exact study, and not to a user's own file."""
+        return self.is_protected and self.plan.disclosure == "guarded"
+
+    def require_exact(self, feature: str, reason: str) -> None:
+        """Raise `AnalyticsError` in a guarded study. `feature` starts a sentence, and `reason` follows "because"."""
+        if self.is_guarded:
+            raise AnalyticsError(
+                f"{feature} needs an exact study, because {reason}. If the data owners agree, run: "
+                "lepton study amend --disclosure exact"
+            )
+
+    def check_version(self) -> None:
+        """Raise `AnalyticsError` if some members of a network with this query version cannot read the query."""
+        if self.version < 2 and (part := newer_part(self.query) or newer_part(self.plan)):
+            raise AnalyticsError(
+                f"`{part}` needs protocol version {NEWER_SINCE}, which the network does not use yet. "
+                "Run `lepton network upgrade`."
+            )
+
     def check_names(self) -> None:
-        """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks."""
+        """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks, or may not filter."""
+        if self.query.where:
+            if isinstance(self.query, Validate):
+                raise AnalyticsError("A validation uses all held-out rows, so it takes no --where.")
+            self.require_exact("--where", "the owners of a guarded study approve each cohort")
+        for text in self.query.where:
+            self.plan.check_condition(text)
         for name in self.query.columns:
             if name != SITE and name not in self.plan.columns:
                 raise unknown("column", name, [*self.plan.columns, SITE])

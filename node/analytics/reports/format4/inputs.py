@@ -1,0 +1,68 @@
+"""Plans and queries, as this format reads them from the ledger's JSON. They extend those of format 1.
+
+Unknown fields are rejected, because a page that ignored one would misdescribe its result.
+"""
+
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, TypeAlias
+
+from pydantic import Field, TypeAdapter
+
+from node.analytics.reports.format1 import inputs
+from node.analytics.reports.format1.inputs import Result, Validate
+
+__all__ = ["Result", "Validate"]
+
+
+class Column(inputs.Column):
+    """A column. It is categorical if it has levels."""
+
+    checkbox: bool = False
+
+
+class Plan(inputs.Plan):
+    """A study's plan."""
+
+    disclosure: Literal["guarded", "exact"] = "guarded"
+    columns: dict[str, Column]  # type: ignore[assignment]
+
+
+class Descriptive(inputs.Descriptive):
+    """A query that fits no model."""
+
+    where: tuple[str, ...] = ()
+
+
+class Glm(inputs.Glm):
+    """A generalized linear model."""
+
+    where: tuple[str, ...] = ()
+
+
+class Cox(inputs.Cox):
+    """A Cox model."""
+
+    where: tuple[str, ...] = ()
+
+
+Query: TypeAlias = Annotated[Descriptive | Validate | Glm | Cox, Field(discriminator="kind")]
+_QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
+
+
+@dataclass(frozen=True, slots=True)
+class Analysis(inputs.Analysis):
+    """Everything besides the result that a report depends on."""
+
+    plan: Plan
+    query: Query
+
+    @property
+    def is_guarded(self) -> bool:
+        """False in an exact study, and for a user's own file, whose k is 1."""
+        return self.plan.disclosure == "guarded" and self.k > 1
+
+
+def read_analysis(plan: object, query: object, k: int | None = None) -> Analysis:
+    """Parse a plan and a query. `k` overrides the plan's threshold. Raises `ValueError`."""
+    parsed = Plan.model_validate(plan)
+    return Analysis(parsed, _QUERY.validate_python(query), k or parsed.k)
