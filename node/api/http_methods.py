@@ -48,7 +48,7 @@ class Method:
 
 
 def _query(summary: str, required: Mapping[str, Any], **optional: Any) -> Method:
-    common = {"study": StudyId, "cohort": Text | None, "wait_s": WaitS}
+    common = {"study": StudyId, "cohort": Text | None, "where": Texts | Text, "wait_s": WaitS}
     return Method(summary, shapes.StatsResult, required, {**optional, **common})
 
 
@@ -64,6 +64,7 @@ _STUDY_DATA = {
     **_DATA,
     **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
     "trim_cohorts": bool | None,
+    "accept_exact": bool,
 }
 _AMENDMENTS = {
     "study": StudyId,
@@ -72,6 +73,7 @@ _AMENDMENTS = {
     **dict.fromkeys(("cuts", "time_grids", "exposures"), Texts),
     "cohort": Text | None,
     "k": Number | None,
+    "disclosure": Text | None,
 }
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
 _REFERENCES = dict[Text, Level] | None

@@ -21,12 +21,18 @@ class Queries(ABC):
     @abstractmethod
     async def _validate(self, model: Path | str, study: str) -> StatsResult: ...
 
-    async def count(self, *, study: str = "", cohort: str | None = None) -> StatsResult:
+    async def count(self, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()) -> StatsResult:
         """Count the rows."""
-        return await self._run(QueryRequest(lambda _: Count(), columns()), study, cohort)
+        return await self._run(QueryRequest(lambda _: Count(), columns()).filtered(where), study, cohort)
 
     async def table1(
-        self, variables: Sequence[str] = (), *, by: str | None = None, study: str = "", cohort: str | None = None
+        self,
+        variables: Sequence[str] = (),
+        *,
+        by: str | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Describe a list of columns, or all of them, overall and for each level of `by`."""
         names = (variables,) if isinstance(variables, str) else tuple(variables)
@@ -34,19 +40,27 @@ class Queries(ABC):
         def build(plan: Plan) -> Table1:
             return Table1(variables=names or tuple(name for name in plan.columns if name != by), by=by)
 
-        return await self._run(QueryRequest(build, columns(*names, factors=[by])), study, cohort)
+        return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)
 
-    async def crosstab(self, row: str, column: str, *, study: str = "", cohort: str | None = None) -> StatsResult:
+    async def crosstab(
+        self, row: str, column: str, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+    ) -> StatsResult:
         """Cross-tabulate two categorical columns, and test their independence."""
         request = QueryRequest(lambda _: Crosstab(row=row, column=column), columns(factors=[row, column]))
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def histogram(
-        self, column: str, *, by: str | None = None, study: str = "", cohort: str | None = None
+        self,
+        column: str,
+        *,
+        by: str | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Count a numeric column's values between its cut points."""
         request = QueryRequest(lambda _: Histogram(column=column, by=by), columns(column, factors=[by]))
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def glm(
         self,
@@ -57,6 +71,7 @@ class Queries(ABC):
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Fit a generalized linear model. Check `json["converged"]`.
 
@@ -67,13 +82,14 @@ class Queries(ABC):
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
+            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
         """
         references = _as_text(ref)
         request = QueryRequest(
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
             formula_columns(formula, references, is_binary=family == "binomial"),
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def km(
         self,
@@ -84,13 +100,14 @@ class Queries(ABC):
         event_level: str | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Estimate Kaplan-Meier curves. `event_level` is the level of `event` that is one; by default, the second."""
         request = QueryRequest(
             lambda _: KaplanMeier(time=time, event=event, by=by, event_level=_level(event_level)),
             columns(time, factors=[event, by]),
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def cox(
         self,
@@ -101,6 +118,7 @@ class Queries(ABC):
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
 
@@ -112,7 +130,7 @@ class Queries(ABC):
             lambda plan: cox_query(formula, plan, ties=ties, event_level=_level(event_level), references=references),
             formula_columns(formula, references),
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def validate(self, model: Path | str, *, study: str = "") -> StatsResult:
         """Validate a training job's model on the sites' held-out rows. On a local file, `model` may also be a file."""

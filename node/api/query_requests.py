@@ -1,10 +1,11 @@
 """An analyst's request, before it is bound to the plan of a study or of a local file."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pydantic import ValidationError
 
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.formula.syntax import parse_formula
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
@@ -21,11 +22,19 @@ class QueryRequest:
 
     build: Callable[[Plan], Query]
     uses: Uses
+    where: tuple[str, ...] = ()
+
+    def filtered(self, where: Sequence[str]) -> "QueryRequest":
+        """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
+        texts = (where,) if isinstance(where, str) else tuple(where)
+        tested = {name: False for text in texts for name in parse_condition(text).columns}
+        return replace(self, uses=lambda names: {**tested, **self.uses(names)}, where=texts)
 
     def query(self, plan: Plan) -> Query:
         """Raises `AnalyticsError` and `InvalidArgument`."""
         try:
-            return self.build(plan)
+            query = self.build(plan)
+            return query.model_validate({**dict(query), "where": self.where}) if self.where else query
         except ValidationError as error:
             raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
 

@@ -46,7 +46,7 @@ class Stats(Queries):
     """Federated statistics: see docs/statistics.md. A query waits for its result.
 
     `study` is an id or a prefix, and defaults to the only study that this member can query. `cohort` names one of its
-    cohorts, and defaults to the query's complete cases. A query raises `QueryBlocked` if a disclosure rule stops it,
+    cohorts, and defaults to the query's complete cases. In an exact study, `where` filters the rows. A query raises `QueryBlocked` if a disclosure rule stops it,
     and `QueryFailed` if it ends for another reason.
 
     Example::
@@ -110,7 +110,8 @@ class Stats(Queries):
         plan = plan_of(details)
         query = await run_in_thread(lambda: request.query(plan))
         incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
-        cohort = choose_cohort(plan, query.complete_columns, incomplete, cohort)
+        # In an exact study, the sites exclude the rows with missing values.
+        cohort = choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), cohort)
         return await self._ask(details, plan, query.model_copy(update={"cohort": cohort}))
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:

@@ -55,6 +55,7 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
         given = {name: value for name, value in given.items() if name not in ("time", "event", "event_level")}
         words += [word for name, level in query.references.items() for word in ("--ref", f"{name}={level}")]
     words += [word for name in _OPTIONS if name in given for word in (f"--{name.replace('_', '-')}", given[name])]
+    words += [word for text in query.where for word in ("--where", text)]
     return shlex.join([*words, *(["--robust"] if given.get("robust") else [])])
 
 

@@ -29,6 +29,13 @@ Study = Annotated[
     str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
 ]
 Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
+Where = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="CONDITION",
+        help="Use only rows such as 'age >= 65', in an exact study or with --data. May be repeated.",
+    ),
+]
 Data = Annotated[
     Path | None,
     typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
@@ -81,6 +88,7 @@ def count(
     context: typer.Context,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -93,7 +101,11 @@ def count(
     Example: lepton stats count
     """
     _run(
-        context, _Source(data, missing, real, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json
+        context,
+        _Source(data, missing, real, read_as),
+        lambda stats: stats.count(study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
     )
 
 
@@ -104,6 +116,7 @@ def table1(
     by: By = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -116,7 +129,13 @@ def table1(
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
     source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort), out, json)
+    _run(
+        context,
+        source,
+        lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -126,6 +145,7 @@ def crosstab(
     column: Annotated[str, typer.Argument(help="The one whose levels are the columns.")],
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -138,7 +158,13 @@ def crosstab(
     Example: lepton stats crosstab sex disease
     """
     source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.crosstab(row, column, study=study, cohort=cohort), out, json)
+    _run(
+        context,
+        source,
+        lambda stats: stats.crosstab(row, column, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -148,6 +174,7 @@ def histogram(
     by: By = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -160,7 +187,13 @@ def histogram(
     Example: lepton stats histogram age --by sex --out age.svg
     """
     source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort), out, json)
+    _run(
+        context,
+        source,
+        lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -172,6 +205,7 @@ def glm(
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -185,7 +219,9 @@ def glm(
     """
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.glm(formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort)
+        return stats.glm(
+            formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort, where=where or ()
+        )
 
     _run(context, _Source(data, missing, real, read_as), fit, out, json)
 
@@ -201,6 +237,7 @@ def km(
     ] = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -214,7 +251,7 @@ def km(
     """
 
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort)
+        return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort, where=where or ())
 
     _run(context, _Source(data, missing, real, read_as), estimate, out, json)
 
@@ -230,6 +267,7 @@ def cox(
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -243,7 +281,15 @@ def cox(
     """
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.cox(formula, ties=ties, event_level=event_level, ref=_references(ref), study=study, cohort=cohort)
+        return stats.cox(
+            formula,
+            ties=ties,
+            event_level=event_level,
+            ref=_references(ref),
+            study=study,
+            cohort=cohort,
+            where=where or (),
+        )
 
     _run(context, _Source(data, missing, real, read_as), fit, out, json)
 
