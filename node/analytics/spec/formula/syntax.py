@@ -6,7 +6,7 @@ sum         = ["+" | "-"] product {("+" | "-") product}
 product     = interaction {"*" interaction}
 interaction = power {":" power}
 power       = atom ["^" integer]
-atom        = "0" | "1" | "(" sum ")" | variable | "strata(" names ")" | "offset(log(" name "))"
+atom        = "0" | "1" | "(" sum ")" | variable | "strata(" names ")" | "offset(log(" name "))" | "cluster(" name ")"
 """
 
 import re
@@ -27,7 +27,7 @@ _POWERS: Final[dict[str, Transform]] = {"2": "square", "3": "cube"}
 _DERIVE: Final = "To use another expression, add it to each site's data as a column, and amend the study."
 _COMPARISON: Final = "Only the outcome can be a comparison, and only with one level, as in status == 2."
 _CURVE: Final = "For a curve, write x + I(x^2) + I(x^3)."
-_MIXED: Final = "Random effects and clusters are not supported. Add site as a fixed effect."
+_MIXED: Final = "Random effects are not supported. Add site as a fixed effect, or cluster(id) for repeated rows."
 _REMEDIES: Final = {
     "/": "Write a/b as a + a:b.",
     "%in%": "Write b %in% a as a:b.",
@@ -41,7 +41,7 @@ _FUNCTION_REMEDIES: Final = {
     **dict.fromkeys(("poly", "ns", "bs", "rcs", "s", "pspline"), _CURVE),
     **dict.fromkeys(("as.factor", "C", "ordered", "as.character"), "Write factor(x)."),
     **dict.fromkeys(("log2", "log10", "ln"), "Write log(x), the natural logarithm."),
-    **dict.fromkeys(("cluster", "frailty"), _MIXED),
+    "frailty": _MIXED,
     "relevel": "Choose the reference level with --ref COLUMN=LEVEL.",
     "log1p": "For a column with zeros, write sqrt(x).",
     "scale": "Use the column itself, and multiply its estimate by the SD from `lepton stats table1`.",
@@ -63,6 +63,7 @@ class Formula:
     terms: tuple[Term, ...] = ()
     intercept: bool = True
     exposure: str | None = None
+    cluster: str | None = None
     strata: list[str] = field(default_factory=list)
 
 
@@ -182,7 +183,7 @@ class _Parser:
     def _cross(self, left: _Terms, right: _Terms, start: int) -> _Terms:
         if self._specials and self._specials[-1] >= start:
             self._fail(
-                "0, 1, offset() and strata() cannot be part of an interaction. "
+                "0, 1, cluster(), offset() and strata() cannot be part of an interaction. "
                 "For an effect in each stratum, write x:g + strata(g).",
                 self._specials[-1],
             )
@@ -210,7 +211,7 @@ class _Parser:
             self._specials.append(self._at)
             self._formula.intercept = (self._take() == "1") != self._is_removing
             return []
-        if token in ("strata", "offset") and self._peek(1) == "(":
+        if token in ("strata", "offset", "cluster") and self._peek(1) == "(":
             self._special()
             return []
         variable = self._variable()
@@ -225,6 +226,13 @@ class _Parser:
         self._at += 2
         if function == "strata":
             self._formula.strata += self._names("strata() takes plain columns, separated by commas.")
+            return
+        if function == "cluster":
+            advice = "A model can have one cluster(), with one plain column."
+            names = self._names(advice)
+            if len(names) > 1 or self._formula.cluster is not None:
+                self._fail(advice, start)
+            self._formula.cluster = names[0]
             return
         advice = "A model can have one offset, the logarithm of an exposure: offset(log(column))."
         if self._formula.exposure is not None or (self._peek(), self._peek(1)) != ("log", "("):
