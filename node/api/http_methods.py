@@ -76,7 +76,12 @@ _AMENDMENTS = {
     "disclosure": Text | None,
 }
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
-_REFERENCES = dict[Text, Level] | None
+_MODEL_OPTIONS: dict[str, Any] = {
+    "ref": dict[Text, Level] | None,
+    **dict.fromkeys(("weights", "ipw"), Text | None),
+    "contrasts": Texts | Text,
+    **dict.fromkeys(("robust", "anova", "meta_analysis"), bool),
+}
 
 METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
@@ -101,8 +106,7 @@ METHODS: Final[Mapping[str, Method]] = {
         "Fit a generalized linear model, such as `disease ~ age + sex`.",
         {"formula": Text},
         family=Literal["gaussian", "binomial", "poisson"],
-        robust=bool,
-        ref=_REFERENCES,
+        **_MODEL_OPTIONS,
     ),
     "stats.km": _query(
         "Estimate Kaplan-Meier curves.", {"time": Text, "event": Text}, by=Text | None, event_level=Level | None
@@ -112,7 +116,8 @@ METHODS: Final[Mapping[str, Method]] = {
         {"formula": Text},
         ties=Literal["efron", "breslow"],
         event_level=Level | None,
-        ref=_REFERENCES,
+        ph_test=bool,
+        **_MODEL_OPTIONS,
     ),
     "stats.validate": Method(
         "Validate a job's model.", shapes.StatsResult, {"model": Id}, {"study": StudyId, "wait_s": WaitS}

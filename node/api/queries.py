@@ -8,7 +8,7 @@ from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
-from node.api.query_requests import QueryRequest, columns, formula_columns
+from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
 from node.api.stats_result import StatsResult
 
 
@@ -68,6 +68,11 @@ class Queries(ABC):
         *,
         family: str = "gaussian",
         robust: bool = False,
+        weights: str | None = None,
+        ipw: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        meta_analysis: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
@@ -78,16 +83,26 @@ class Queries(ABC):
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
             family: `gaussian`, `binomial` or `poisson`.
-            robust: Whether to report sandwich standard errors (HC0).
+            robust: Whether to report sandwich standard errors (HC0). `cluster(id)` in the formula implies them.
+            weights: A column with each row's weight.
+            ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
+            contrasts: Linear combinations of coefficients to estimate, such as `armb - armc`.
+            anova: Whether to test each term as a whole.
+            meta_analysis: Whether to fit the model at each site too, and pool those estimates.
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
         """
         references = _as_text(ref)
-        request = QueryRequest(
+        request = model_request(
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
             formula_columns(formula, references, is_binary=family == "binomial"),
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrasts,
+            anova=anova,
+            meta_analysis=meta_analysis,
         )
         return await self._run(request.filtered(where), study, cohort)
 
@@ -115,6 +130,13 @@ class Queries(ABC):
         *,
         ties: str = "efron",
         event_level: str | None = None,
+        robust: bool = False,
+        weights: str | None = None,
+        ipw: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        meta_analysis: bool = False,
+        ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
@@ -123,12 +145,19 @@ class Queries(ABC):
         """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
 
         `ties` is `efron` or `breslow`. `event_level` names the event if the formula doesn't; by default, it is the
-        second of two levels.
+        second of two levels. `ph_test` adds a test of proportional hazards. The other arguments are as in `glm`.
         """
         references = _as_text(ref)
-        request = QueryRequest(
+        request = model_request(
             lambda plan: cox_query(formula, plan, ties=ties, event_level=_level(event_level), references=references),
             formula_columns(formula, references),
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrasts,
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ph_test=ph_test,
         )
         return await self._run(request.filtered(where), study, cohort)
 

@@ -2,10 +2,12 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from pydantic import ValidationError
 
 from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.formula.models import with_options
 from node.analytics.spec.formula.syntax import parse_formula
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
@@ -39,6 +41,21 @@ class QueryRequest:
             raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
 
 
+def model_request(
+    build: Callable[[Plan], Any], uses: Uses, *, weights: str | None, ipw: str | None, **options: Any
+) -> QueryRequest:
+    """The request for a regression, with the options that `with_options` takes."""
+    if isinstance(options["contrasts"], str):
+        options["contrasts"] = [options["contrasts"]]
+
+    def all_uses(names: Sequence[str]) -> dict[str, bool]:
+        parts = [uses(names), {} if weights is None else {weights: False}]
+        parts += [] if ipw is None else [formula_columns(ipw, {}, is_binary=True)(names)]
+        return {name: any(part.get(name) for part in parts) for each in parts for name in each}
+
+    return QueryRequest(lambda plan: with_options(build(plan), plan, weights=weights, ipw=ipw, **options), all_uses)
+
+
 def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
     """For a query that lists its columns."""
     return lambda _: dict.fromkeys(names, False) | {name: True for name in factors if name is not None}
@@ -59,6 +76,7 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
             *(response if is_binary or parsed.event_level else ()),
         ]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
+        others += filter(None, [parsed.cluster])
         return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
 
     return uses

@@ -60,6 +60,20 @@ Ref = Annotated[
     list[str] | None,
     typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
 ]
+Robust = Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")]
+Weights = Annotated[str | None, typer.Option(metavar="COLUMN", help="A column with each row's weight.")]
+Ipw = Annotated[
+    str | None,
+    typer.Option(metavar="FORMULA", help="Weight by the inverse probabilities of a model such as 'treated ~ age'."),
+]
+Contrast = Annotated[
+    list[str] | None,
+    typer.Option(help="Estimate a combination of coefficients, such as 'armb - armc'. May be repeated."),
+]
+Anova = Annotated[bool, typer.Option("--anova", help="Test each term as a whole, such as a factor or a spline.")]
+MetaAnalysis = Annotated[
+    bool, typer.Option("--meta-analysis", help="Also fit the model at each site, and pool those estimates.")
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,7 +215,12 @@ def glm(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
     family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
-    robust: Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")] = False,
+    robust: Robust = False,
+    weights: Weights = None,
+    ipw: Ipw = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    meta_analysis: MetaAnalysis = False,
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
@@ -220,7 +239,18 @@ def glm(
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.glm(
-            formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort, where=where or ()
+            formula,
+            family=family,
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrast or (),
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ref=_references(ref),
+            study=study,
+            cohort=cohort,
+            where=where or (),
         )
 
     _run(context, _Source(data, missing, real, read_as), fit, out, json)
@@ -264,6 +294,13 @@ def cox(
     event_level: Annotated[
         str | None, typer.Option(help="The event's level, as in Surv(time, status == 2). Default: the second of two.")
     ] = None,
+    robust: Robust = False,
+    weights: Weights = None,
+    ipw: Ipw = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    meta_analysis: MetaAnalysis = False,
+    ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
@@ -285,6 +322,13 @@ def cox(
             formula,
             ties=ties,
             event_level=event_level,
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrast or (),
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ph_test=ph_test,
             ref=_references(ref),
             study=study,
             cohort=cohort,

@@ -4,14 +4,16 @@ import re
 from abc import abstractmethod
 from typing import Annotated, Final, Literal, TypeAlias
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.fields import Name, Strict
+from node.analytics.spec.fields import Name, Strict, safe_text
 
 TERMS_MAX: Final = 200
 DEGREE_MAX: Final = 3
 STRATA_COLUMNS_MAX: Final = 3
+CONTRASTS_MAX: Final = 50
+CONTRAST_CHARACTERS_MAX: Final = 500
 
 Family: TypeAlias = Literal["gaussian", "binomial", "poisson"]
 Ties: TypeAlias = Literal["efron", "breslow"]
@@ -71,6 +73,9 @@ def term_label(term: Term) -> str:
     return ":".join(variable.label for variable in term)
 
 
+_Contrast: TypeAlias = Annotated[str, Field(max_length=CONTRAST_CHARACTERS_MAX), AfterValidator(safe_text)]
+
+
 class Regression(BaseQuery):
     """What all models have in common."""
 
@@ -80,6 +85,30 @@ class Regression(BaseQuery):
     """Reference levels other than the first."""
     event_level: Name | None = None
     """The level in an outcome such as `status == 2`. All other levels count as 0, or as censored."""
+    robust: bool = False
+    """Whether to ask for sandwich standard errors. Clusters, `ipw` and a Cox model's fractional weights imply them."""
+    cluster: Name | None = None
+    """The column in `cluster(column)`. A site's rows with the same value are not independent."""
+    weights: Name | None = None
+    """The column with each row's weight."""
+    ipw: "Glm | None" = None
+    """A logistic model of the treatment, whose inverse probabilities weight the rows."""
+    contrasts: tuple[_Contrast, ...] = Field(default=(), max_length=CONTRASTS_MAX)
+    """Linear combinations of coefficients, such as `armb - armc`."""
+    anova: bool = False
+    """Whether to test each term as a whole."""
+    meta_analysis: bool = False
+    """Whether to fit the model at each site too, and pool those estimates."""
+
+    @property
+    def weighting_columns(self) -> tuple[str, ...]:
+        """The columns of the clusters and the weights."""
+        propensity = () if self.ipw is None else self.ipw.columns
+        return (*filter(None, (self.cluster, self.weights)), *propensity)
+
+    @property
+    def _cluster_terms(self) -> list[str]:
+        return [] if self.cluster is None else [f"cluster({quote(self.cluster)})"]
 
     @property
     def outcome(self) -> str:
@@ -115,8 +144,6 @@ class Glm(Regression):
     intercept: bool = True
     exposure: Name | None = None
     """The column in `offset(log(column))`."""
-    robust: bool = False
-    """Whether the standard errors are HC0 sandwich estimates."""
 
     @property
     def outcome_columns(self) -> tuple[str, ...]:
@@ -125,14 +152,15 @@ class Glm(Regression):
     @property
     def columns(self) -> tuple[str, ...]:
         exposure = () if self.exposure is None else (self.exposure,)
-        return tuple(dict.fromkeys((self.response.column, *(each.column for each in self.variables), *exposure)))
+        own = (self.response.column, *(each.column for each in self.variables), *exposure)
+        return tuple(dict.fromkeys((*own, *self.weighting_columns)))
 
     @property
     def formula(self) -> str:
         parts = [*([] if self.intercept else ["0"]), *map(term_label, self.terms)]
         offset = [] if self.exposure is None else [f"offset(log({quote(self.exposure)}))"]
         left = self.response.label if self.event_level is None else f"I({comparison(self.outcome, self.event_level)})"
-        return f"{left} ~ {' + '.join(parts + offset) or '1'}"
+        return f"{left} ~ {' + '.join(parts + offset + self._cluster_terms) or '1'}"
 
 
 class Cox(Regression):
@@ -146,6 +174,8 @@ class Cox(Regression):
     strata: tuple[Name, ...] = Field(default=(), max_length=STRATA_COLUMNS_MAX)
     """Columns that divide each site into further strata."""
     ties: Ties = "efron"
+    ph_test: bool = False
+    """Whether to test the assumption of proportional hazards."""
 
     @property
     def outcome_columns(self) -> tuple[str, ...]:
@@ -153,11 +183,12 @@ class Cox(Regression):
 
     @property
     def columns(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys((*self.outcome_columns, *(each.column for each in self.variables), *self.strata)))
+        own = (*self.outcome_columns, *(each.column for each in self.variables), *self.strata)
+        return tuple(dict.fromkeys((*own, *self.weighting_columns)))
 
     @property
     def formula(self) -> str:
         strata = f"strata({', '.join(['site', *map(quote, self.strata)])})"
-        right = " + ".join([*map(term_label, self.terms), strata])
+        right = " + ".join([*map(term_label, self.terms), strata, *self._cluster_terms])
         times = ", ".join(map(quote, self.outcome_columns[:-1]))
         return f"Surv({times}, {comparison(self.event, self.event_level)}) ~ {right}"

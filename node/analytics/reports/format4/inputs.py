@@ -33,16 +33,51 @@ class Descriptive(inputs.Descriptive):
     where: tuple[str, ...] = ()
 
 
-class Glm(inputs.Glm):
+class _Model(inputs._Regression):
+    where: tuple[str, ...] = ()
+    robust: bool = False
+    cluster: str | None = None
+    weights: str | None = None
+    ipw: "Glm | None" = None
+    contrasts: tuple[str, ...] = ()
+    anova: bool = False
+    meta_analysis: bool = False
+
+    @property
+    def weighting_columns(self) -> tuple[str, ...]:
+        return (*filter(None, (self.cluster, self.weights)), *(self.ipw.complete_columns if self.ipw else ()))
+
+    @property
+    def cluster_term(self) -> str:
+        return "" if self.cluster is None else f" + cluster({inputs.quote(self.cluster)})"
+
+
+class Glm(_Model, inputs.Glm):
     """A generalized linear model."""
 
-    where: tuple[str, ...] = ()
+    kind: Literal["glm"] = "glm"
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return (*super().complete_columns, *self.weighting_columns)
+
+    @property
+    def formula(self) -> str:
+        return super().formula + self.cluster_term
 
 
-class Cox(inputs.Cox):
+class Cox(_Model, inputs.Cox):
     """A Cox model."""
 
-    where: tuple[str, ...] = ()
+    ph_test: bool = False
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return (*super().complete_columns, *self.weighting_columns)
+
+    @property
+    def formula(self) -> str:
+        return super().formula + self.cluster_term
 
 
 Query: TypeAlias = Annotated[Descriptive | Validate | Glm | Cox, Field(discriminator="kind")]

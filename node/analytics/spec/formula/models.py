@@ -1,7 +1,7 @@
 """Turns a formula and its options into a query."""
 
 from collections.abc import Mapping
-from typing import cast, get_args
+from typing import TypeVar, cast, get_args
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
@@ -9,6 +9,8 @@ from node.analytics.spec.formula.levels import declared_levels, declared_spellin
 from node.analytics.spec.formula.syntax import Formula, parse_formula, unknown_column
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties
+
+_Model = TypeVar("_Model", Glm, Cox)
 
 
 def glm_query(
@@ -38,6 +40,7 @@ def glm_query(
         terms=parsed.terms,
         exposure=parsed.exposure,
         robust=robust,
+        cluster=parsed.cluster,
         event_level=_event_level(plan, parsed.response.column, parsed.event_level),
         references=_declared(references or {}, plan),
     )
@@ -83,9 +86,21 @@ def cox_query(
         event_level=_event_level(plan, event, parsed.event_level or event_level),
         terms=tuple(tuple(sorted(term, key=order.index)) for term in parsed.terms),
         strata=strata,
+        cluster=parsed.cluster,
         ties=cast(Ties, ties),
         references=_declared(references or {}, plan),
     )
+    check_model(query, plan)
+    return query
+
+
+def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options: object) -> _Model:
+    """The model with further fields, where `ipw` is a formula. Raises `AnalyticsError` and `ValidationError`."""
+    try:
+        propensity = None if ipw is None else glm_query(ipw, plan, family="binomial")
+    except AnalyticsError as error:
+        raise AnalyticsError(f"In --ipw, which takes a formula such as treated ~ age + sex: {error}") from error
+    query = query.model_validate({**dict(query), **options, "ipw": propensity})
     check_model(query, plan)
     return query
 
