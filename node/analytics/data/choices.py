@@ -23,6 +23,8 @@ class Choices(Strict):
     """Rows with an undeclared level in any of these columns are dropped from the whole study."""
     trim_cohorts: bool | None = None
     """False vetoes a cohort that isolates a few rows. Otherwise it loses a few more. None keeps an earlier choice."""
+    accept_exact: bool = False
+    """Whether the owner accepts that the analysts of an exact study could compute individual values."""
 
 
 NO_CHOICES = Choices()
@@ -36,6 +38,7 @@ def parse_choices(
     drop_incomplete: Sequence[str] = (),
     drop_undeclared: Sequence[str] = (),
     trim_cohorts: bool | None = None,
+    accept_exact: bool = False,
 ) -> Choices:
     """Parse the options' values. Raises `AnalyticsError`."""
     if texts := [text for text in real if as_number(text.rpartition("=")[2]) is None]:
@@ -47,6 +50,7 @@ def parse_choices(
         drop_incomplete=tuple(drop_incomplete),
         drop_undeclared=tuple(drop_undeclared),
         trim_cohorts=trim_cohorts,
+        accept_exact=accept_exact,
     )
 
 

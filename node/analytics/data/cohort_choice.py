@@ -63,7 +63,7 @@ def unneeded_columns(
 
 def complete_in(cohort: Cohort) -> set[str]:
     """The columns in which a cohort has no missing values."""
-    return {*cohort.complete, *(name for text in cohort.where for name in parse_condition(text).columns)}
+    return {*cohort.complete, *(name for text in cohort.where for name in parse_condition(text).complete_columns)}
 
 
 def _needed(plan: Plan, columns: Sequence[str], incomplete: Collection[str]) -> tuple[str, ...]:

@@ -1,11 +1,14 @@
 """Selects the rows of a cohort."""
 
+from dataclasses import replace
+
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.conditions import Condition, parse_condition
+from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
+from node.analytics.spec.exclusions import DROPPED, filters
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.sums.frame import Frame
 
@@ -19,13 +22,24 @@ def cohort_mask(plan: Plan, name: str, frame: Frame) -> NDArray[np.bool_]:
     for column in cohort.complete:
         mask &= frame.present(column)
     for condition in map(parse_condition, cohort.where):
-        mask &= frame.present(condition.column) & _holds(plan, condition, frame)
+        mask &= _meets(plan, condition, frame)
     return mask
 
 
-def select_cohort(plan: Plan, query: BaseQuery, frame: Frame, site: int = 0) -> Frame:
-    """The query's rows and columns, without the checks of a `Site`. `site` is the index in `Analysis.sites`."""
-    return select_rows(plan, query, frame, cohort_mask(plan, query.cohort, frame), site)
+def select_cohort(
+    plan: Plan, query: BaseQuery, frame: Frame, site: int = 0, kept: NDArray[np.bool_] | None = None
+) -> Frame:
+    """R's complete cases among the rows that meet the cohort's and the query's conditions, with no disclosure rule.
+
+    `site` is the index in `Analysis.sites`, and `kept` has the rows that the owner did not drop.
+    """
+    mask = np.ones(frame.rows, np.bool_) if kept is None else kept
+    exclusions = {DROPPED: int(np.count_nonzero(~mask))}
+    for step in filters(plan, query):
+        is_missing = step.reason == "missing"
+        passes = frame.present(step.subject) if is_missing else _meets(plan, parse_condition(step.subject), frame)
+        exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
+    return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
 
 
 def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.bool_], site: int) -> Frame:
@@ -48,6 +62,13 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
                 f"cohort {query.cohort!r} has missing values in {name!r}: choose a cohort that is complete in it",
             )
     return selected
+
+
+def _meets(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
+    present = frame.present(condition.column)
+    if condition.operator in PRESENCE_TESTS:
+        return ~present if condition.operator == IS_MISSING else present
+    return present & _holds(plan, condition, frame)
 
 
 def _holds(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:

@@ -4,6 +4,7 @@ A cohort isolates rows if it or its complement has 1 to k - 1 rows, or if it dif
 from one that a query has used on the same data, or from the complete cases of a column that it needs. The site then
 trims it, even at a first query, or vetoes it if its owner prefers that.
 A cohort's rows are decided at its first use and never change, so cohorts that nobody queries cost no rows.
+An exact study has none of these checks, and neither reads nor extends the history.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -14,11 +15,12 @@ import numpy as np
 from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
-from node.analytics.data.cohorts import cohort_mask, select_rows
+from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.exclusions import filters
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
 from node.analytics.sums.frame import Frame
@@ -35,7 +37,7 @@ class Selection:
 
     frame: Frame
     record: bytes
-    """Add it to the history before the query's first round, and before another query selects its rows."""
+    """If not empty, add it to the history before the first round, and before another query selects its rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,10 @@ class Site:
     def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = ()) -> Selection:
         """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
+        if plan.disclosure == "exact":
+            frame = select_cohort(plan, query, self.frame, site, row_sets.to_mask(self.kept, self.rows))
+            lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in self.choices.omit)
+            return Selection(replace(frame, has_dropped=self.kept.bit_count() < self.rows or lacks_column), b"")
         declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
         rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
         if rows != declared and self.choices.trim_cohorts is False:
@@ -98,20 +104,25 @@ def open_site(
 def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collection[bytes], *, owners: int) -> Site:
     """Decide which cohorts this site permits. Raises `AnalyticsError` if it has too few rows for any."""
     frame, kept = table.frame, from_mask(table.kept)
-    if kept.bit_count() < plan.k:
+    if kept.bit_count() < (least := plan.k if plan.disclosure == "guarded" else 1):
         raise AnalyticsError(
-            f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {plan.k}: "
+            f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {least}: "
             "use more data, or drop fewer rows"
         )
-    records = _decode(history)
-    declared = {name: from_mask(cohort_mask(plan, name, frame)) & kept for name in plan.cohorts}
     missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
-    losses = _losses(plan, declared, kept, missing, records)
     notes = [*table.notes, *_column_notes(table, missing, plan.k)]
-    notes += _remainder_notes(declared, kept, missing, records, plan.k)
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
-    vetoes = {}
+    incomplete = tuple(name for name, rows in missing.items() if rows)
+    site = Site(plan, frame, choices, kept, missing, {}, incomplete, (*notes,), (*describe_suspected(table.suspected),))
+    return _check_cohorts(site, _decode(history), owners) if plan.disclosure == "guarded" else site
+
+
+def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:
+    plan, choices, kept, missing = site.plan, site.choices, site.kept, site.missing
+    declared = {name: from_mask(cohort_mask(plan, name, site.frame)) & kept for name in plan.cohorts}
+    losses = _losses(plan, declared, kept, missing, records)
+    notes, vetoes = [*site.notes, *_remainder_notes(declared, kept, missing, records, plan.k)], {}
     if choices.trim_cohorts is False:
         for name in losses:
             vetoes[name], reason = _veto(declared[name], kept, plan.k)
@@ -124,18 +135,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
             "so the cell rules also apply to its own rows"
         )
-    incomplete = tuple(name for name, rows in missing.items() if rows)
-    return Site(
-        plan,
-        frame,
-        choices,
-        kept,
-        missing,
-        vetoes,
-        incomplete,
-        tuple(notes),
-        tuple(describe_suspected(table.suspected)),
-    )
+    return replace(site, vetoes=vetoes, notes=tuple(notes))
 
 
 def _decode(history: Collection[bytes]) -> list[Record]:

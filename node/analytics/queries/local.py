@@ -25,6 +25,10 @@ def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = Tr
     if not rules:
         analysis = replace(analysis, plan=analysis.plan.model_copy(update={"k": 1}), is_protected=False)
         if not any(frame.rows for frame in frames):
+            if analysis.query.where:
+                raise AnalyticsError(
+                    "No row meets the conditions and is complete in the query's columns. Check --where."
+                )
             raise AnalyticsError(f"Cohort {analysis.query.cohort} has no rows. Choose another with --cohort.")
         procedure = procedure_for(analysis)
         for frame in frames:

@@ -26,7 +26,7 @@ def require_cells(counts: ArrayLike, k: int, what: str, remedy: str) -> None:
 
 def check_merging(analysis: Analysis, tables: Iterable[ArrayLike]) -> None:
     """Veto a site's small cells if an earlier result may have hidden them behind other partners."""
-    if analysis.safeguards.vetoes_small_cells:
+    if analysis.is_guarded and analysis.safeguards.vetoes_small_cells:
         for table in tables:
             require_cells(table, analysis.k, "A table", "Exclude its rare levels with a cohort.")
 
@@ -50,6 +50,8 @@ def in_condition(column: str) -> str:
 
 def restriction(analysis: Analysis, column: str, conditions: Sequence[str]) -> str:
     """The commands that run the query on the rows that also meet these conditions on a column."""
+    if not analysis.is_guarded:
+        return f"add {shlex.join(word for text in conditions for word in ('--where', text))}"
     cohort = analysis.plan.cohort(analysis.query.cohort)
     words = [word for text in (*cohort.where, *conditions) for word in ("--where", text)]
     words += [word for each in cohort.complete if each != column for word in ("--complete", each)]

@@ -1,6 +1,7 @@
 """Parses the conditions of cohorts. They have a closed grammar, and are never evaluated as code.
 
     condition = column ("==" | "!=" | "<" | "<=" | ">" | ">=") value | column ["not"] "in" "[" value {"," value} "]"
+              | column "is" ["not"] "missing"
 
 The value after `<`, `<=`, `>` or `>=` may be another numeric column.
 A column may be in backticks and a value in quotes. They must be if they contain an operator or a quote.
@@ -13,33 +14,40 @@ from node.analytics.errors import AnalyticsError
 
 CONDITION_CHARACTERS_MAX = 1_000
 ORDERINGS = ("<", "<=", ">", ">=")
+IS_MISSING = "is missing"
+PRESENCE_TESTS = (IS_MISSING, "is not missing")
 
 _CONDITION = re.compile(
     r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))"
     r"(?:\s*(?P<operator>[<>=!]=|[<>=])(?P<value>.*)|\s(?P<negated>not\s+)?in\s*\[(?P<values>.*)\])"
 )
+_PRESENCE = re.compile(r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))\sis\s+(?P<negated>not\s+)?missing")
 _VALUE = r"""\s*+("[^"]*"|'[^']*'|[^"'<>=!&|,\s][^"'<>=!&|,]*+)\s*+"""
 _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A test of one column, or a comparison of two. A row with a missing value fails it, whatever the operator."""
+    """A test of one column, or a comparison of two. A row with a missing value fails all but `is missing`."""
 
     column: str
     operator: str
-    """`in`, `not in`, or one of `ORDERINGS`. Equality is `in` with one value."""
+    """`in`, `not in`, or one of `ORDERINGS` and `PRESENCE_TESTS`. Equality is `in` with one value."""
     values: tuple[str, ...]
 
     @property
     def other(self) -> str | None:
         """The column that an ordering has in place of a number."""
-        value = self.values[0]
-        return value.strip("`") if self.operator in ORDERINGS and as_number(value) is None else None
+        return self.values[0].strip("`") if self.operator in ORDERINGS and as_number(self.values[0]) is None else None
 
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.column,) if self.other is None else (self.column, self.other)
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        """The columns in which the rows that pass have no missing value."""
+        return () if self.operator == IS_MISSING else self.columns
 
 
 def parse_condition(text: str) -> Condition:
@@ -52,6 +60,8 @@ def parse_condition(text: str) -> Condition:
             return Condition(column, operator, _values(match["value"]))
         if match["values"] and re.fullmatch(f"{_VALUE}(?:,{_VALUE})*+", match["values"]):
             return Condition(column, "not in" if match["negated"] else "in", _values(match["values"]))
+    if len(text) <= CONDITION_CHARACTERS_MAX and (match := _PRESENCE.fullmatch(text.strip())):
+        return Condition(match["quoted"] or match["bare"].strip(), PRESENCE_TESTS[bool(match["negated"])], ())
     raise AnalyticsError(
         f"invalid condition {text[:100]!r}: write one comparison for each condition, "
         "such as age >= 65, sex == 'Female', stage in ['I', 'II'] or `BMI>30` == 1"

@@ -11,7 +11,13 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, Validat
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
-from node.analytics.spec.conditions import CONDITION_CHARACTERS_MAX, ORDERINGS, as_number, parse_condition
+from node.analytics.spec.conditions import (
+    CONDITION_CHARACTERS_MAX,
+    ORDERINGS,
+    PRESENCE_TESTS,
+    as_number,
+    parse_condition,
+)
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import unknown
 from node.base.errors import describe_errors
@@ -190,6 +196,8 @@ class Plan(Strict):
                     self.column(column)
                 for text in cohort.where:
                     self.check_condition(text)
+                    if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
+                        raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
             except AnalyticsError as error:
                 raise ValueError(f"cohorts.{name}: {error}") from error
         return self

@@ -6,6 +6,8 @@ until the vetoes have passed. There is a second veto round in two cases:
 - The tally is below three, so the sites must now apply the cell rules to their own rows.
 - The cohort has a filter. Then the first round has only the tally, which is zero for both an empty and a small cohort.
   A veto would show every participant that somebody matches the filter.
+
+An exact study has a `Census` and then one veto round, and no rule applies to a site's own rows.
 """
 
 import copy
@@ -19,6 +21,7 @@ from numpy.typing import NDArray
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.spec.plan import SITE
 from node.analytics.sums import words
+from node.analytics.sums.census import Census
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Sum, Totals
 from node.analytics.sums.state import (
@@ -70,6 +73,9 @@ class Computation:
         self._sites_are_exposed = own_cells or analysis.plan.per_site_rules or len(analysis.sites) < MASKING_SITES_MIN
         self._tallied = procedure.groups_max if analysis.version >= 2 else 0
         self._sizes = (_VETO_SIZE, *map(_with_envelope, (Size(counts=self._tallied), *procedure.sizes)))
+        self._census = None if analysis.is_guarded or analysis.version < 2 else Census(analysis)
+        if self._census is not None:
+            self._sizes += (self._census.step.size,)
         self._replayed: tuple[Transcript, Sum | _Vetoes | Outcome] | None = None
 
     @property
@@ -167,7 +173,8 @@ class Computation:
         return not ((sent.flags & ~totals.flags).any() or (compares_counts and (sent.counts > totals.counts).any()))
 
     def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
-        has_rows = veto is not Rule.COHORT_SIZE if frame is None else frame.rows >= self._analysis.k
+        least = self._analysis.k if self._census is None else 1
+        has_rows = veto is not Rule.COHORT_SIZE if frame is None else frame.rows >= least
         has_rows = has_rows and not (frame is not None and self._procedure.is_uninformative(frame))
         if step.is_tally_only:
             veto = None
@@ -216,7 +223,20 @@ class Computation:
         return step if is_within_bounds else _INCONSISTENT
 
     def _rounds(self) -> Generator[Sum | _Vetoes, Totals, Result]:
-        analysis, procedure = self._analysis, copy.copy(self._procedure)
+        query, procedure = self._analysis.query, copy.copy(self._procedure)
+        envelope = {"kind": query.kind, "rows": 0, "excluded": 0, "sites": list(self._analysis.sites)}
+        rounds = (
+            self._guarded_rounds(procedure) if self._census is None else self._exact_rounds(procedure, self._census)
+        )
+        return {**envelope, "cohort": query.cohort, **(yield from rounds)}
+
+    def _exact_rounds(self, procedure: Procedure, census: Census) -> Generator[Sum | _Vetoes, Totals, Result]:
+        counted = census.read((yield census.step))
+        self._sites_with_rows((yield _Vetoes(own_cells=False)))
+        return counted | (yield from procedure.steps())
+
+    def _guarded_rounds(self, procedure: Procedure) -> Generator[Sum | _Vetoes, Totals, Result]:
+        analysis = self._analysis
         cohort = analysis.plan.cohorts.get(analysis.query.cohort)
         own_cells = analysis.is_protected and (self._sites_are_exposed or SITE in analysis.query.columns)
         first = _Vetoes(own_cells, is_tally_only=analysis.is_protected and bool(cohort and cohort.where))
@@ -244,12 +264,12 @@ class Computation:
                 result = stop.value
             else:
                 totals = yield step
-        query = analysis.query
-        envelope = {"kind": query.kind, "rows": rows, "excluded": excluded, "sites": list(analysis.sites)}
         return {
-            **envelope,
-            "cohort": query.cohort,
+            "rows": rows,
+            "excluded": excluded,
             **dict(zip(_ENVELOPE_FLAGS, exclusions.tolist(), strict=True)),
+            # Like the tally, it doesn't tell an empty cohort from a small one. It doesn't say which sites, or how many.
+            **({"has_empty_site": True} if analysis.version >= 2 and sites < len(analysis.sites) else {}),
             **result,
         }
 

@@ -1,10 +1,12 @@
 """A site's rows in memory."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
+
+from node.analytics.spec.exclusions import UNINFORMATIVE, Exclusion
 
 MISSING_CODE = -1
 
@@ -26,13 +28,17 @@ class Frame:
     """Whether the owner dropped any rows from the study, or omitted a column that the cohort needs."""
     is_uninformative: bool = False
     """Whether the site left out all its rows: see `Procedure.is_uninformative`."""
+    exclusions: Mapping[Exclusion, int] = field(default_factory=dict)
+    """The excluded rows by reason, unless the study is guarded."""
 
     def without_rows(self) -> "Frame":
         """The frame with which an uninformative site answers."""
         numbers = {name: values[:0] for name, values in self.numbers.items()}
         codes = {name: values[:0] for name, values in self.codes.items()}
-        excluded = self.excluded + self.rows
-        return replace(self, rows=0, numbers=numbers, codes=codes, excluded=excluded, is_uninformative=True)
+        excluded, exclusions = self.excluded + self.rows, {**self.exclusions, UNINFORMATIVE: self.rows}
+        return replace(
+            self, rows=0, numbers=numbers, codes=codes, excluded=excluded, exclusions=exclusions, is_uninformative=True
+        )
 
     def present(self, column: str) -> NDArray[np.bool_]:
         """Which rows have a value in the column."""

@@ -35,7 +35,7 @@ _ADVICE = {
 def find_veto(procedure: Procedure, frame: Frame, *, own_cells: bool) -> Rule | None:
     """The first rule that stops this site from answering."""
     analysis = procedure.analysis
-    if 0 < frame.rows < analysis.k:
+    if analysis.is_guarded and 0 < frame.rows < analysis.k:
         return Rule.COHORT_SIZE
     if not all(frame.present(column).all() for column in analysis.query.complete_columns):
         return Rule.MISSING
