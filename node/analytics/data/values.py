@@ -1,12 +1,9 @@
-"""Interprets single values: the order of levels, missing-value markers and resolutions."""
-
-import unicodedata
-from collections.abc import Iterable
+"""Interprets single values: missing-value markers and resolutions."""
 
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.spec.conditions import as_number
+from node.analytics.spec.level_texts import in_r_order as in_r_order
 from node.tables import is_na
 
 RESOLUTIONS = (0.01, 0.0001)
@@ -16,20 +13,6 @@ GRID_TOLERANCE = 1e-12
 GRID_STEPS_MAX = 2.0**52
 DIGIT_LEVELS_MAX = 6
 """A column of single digits with more values is a count."""
-
-
-def in_r_order(levels: Iterable[str]) -> tuple[str, ...]:
-    """Sort as R's `factor` does in an English locale: numbers by value, and text ignoring case and accents first."""
-    levels = list(levels)
-    if all(as_number(level) is not None for level in levels):
-        return tuple(sorted(levels, key=float))
-    return tuple(sorted(levels, key=_collation_key))
-
-
-def _collation_key(text: str) -> tuple[list[tuple[bool, str]], str, str]:
-    decomposed = unicodedata.normalize("NFKD", text.casefold())
-    letters = [(letter.isalnum(), letter) for letter in decomposed if not unicodedata.combining(letter)]
-    return letters, decomposed, text.swapcase()
 
 
 def number_text(number: float) -> str:

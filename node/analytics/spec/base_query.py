@@ -24,6 +24,11 @@ class BaseQuery(Strict):
         return self.columns
 
     @property
+    def computed_columns(self) -> tuple[str, ...]:
+        """Those of `columns` that are expressions of a formula, which each site computes."""
+        return ()
+
+    @property
     def event_column(self) -> str | None:
         """The column of the event or outcome, if the query has one."""
         return None

@@ -1,12 +1,39 @@
-"""Explains a mistyped name."""
+"""Quotes names as R does, and explains a mistyped one."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 
 from node.analytics.errors import AnalyticsError
 
 LISTED_MAX = 12
 _NAME_CHARACTERS_MAX = 100
+_EXCERPT_MARGIN = 50
+_SYNTACTIC = re.compile(r"(?:[^\W\d_]|\.(?!\d))[\w.]*")
+_RESERVED = re.compile(r"if|else|repeat|while|function|for|in|next|break|TRUE|FALSE|NULL|Inf|NaN|NA")
+
+
+def quote(column: str) -> str:
+    """A column's name as R writes it in a formula."""
+    if _SYNTACTIC.fullmatch(column) and not _RESERVED.fullmatch(column):
+        return column
+    return "`" + column.replace("\\", "\\\\").replace("`", "\\`") + "`"
+
+
+def pointing_at(message: str, text: str, position: int, length: int) -> str:
+    """The message, followed by the part of the text that it is about."""
+    first = max(0, position - _EXCERPT_MARGIN)
+    excerpt = text[first : position + length + _EXCERPT_MARGIN]
+    return f"{message.strip()}\n  {excerpt}\n  {' ' * (position - first)}{'^' * length}"
+
+
+def unknown_column(name: str, columns: Sequence[str], rest: str = "") -> str:
+    """The message for a name in a formula or an expression that is no column. `rest` is the text from there on."""
+    if unquoted := [column for column in columns if rest.startswith(column) and len(column) > len(name)]:
+        return f"Write this name in backticks: {quote(max(unquoted, key=len))}."
+    close = closest(name, columns)
+    advice = f"Did you mean {quote(close)}?" if close else f"Choose from: {listed(columns)}."
+    return f"The study has no column {name}. {advice}"
 
 
 def unknown(what: str, name: str, known: Iterable[str]) -> AnalyticsError:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
+import numpy as np
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, ValidationError, model_validator
 
 from node.analytics.errors import AnalyticsError
@@ -18,8 +19,13 @@ from node.analytics.spec.conditions import (
     as_number,
     parse_condition,
 )
+from node.analytics.spec.expressions.evaluation import Evaluator
+from node.analytics.spec.expressions.guarded import Shape, shape_of
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
+from node.analytics.spec.expressions.values import Array, Value, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
-from node.analytics.spec.names import unknown
+from node.analytics.spec.level_texts import is_logical, level_numbers
+from node.analytics.spec.names import listed, unknown, unknown_column
 from node.base.errors import describe_errors
 
 SITE = "site"
@@ -30,6 +36,7 @@ ALL = "all"
 
 PLAN_BYTES_MAX = 60 << 10
 COLUMNS_MAX = 256
+DERIVED_MAX = 64
 LEVELS_MAX = 256
 CUTS_MAX = 100
 TIME_GRID_MAX = 1_000
@@ -58,6 +65,7 @@ def _distinct(names: tuple[str, ...]) -> tuple[str, ...]:
 _Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
 _Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(_distinct)]
 _Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX), AfterValidator(safe_text)]
+_Expression = Annotated[str, Field(max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
 Conditions = Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)]
 
 
@@ -84,9 +92,17 @@ class NumericColumn(Strict):
     """Whether `offset(log(column))` is permitted."""
     missing: _Codes = ()
     """Codes that stand for a missing value."""
+    boundary_knots: Annotated[tuple[_Number, ...], Field(max_length=2), AfterValidator(_ascending)] = ()
+    """The default boundary knots of `ns()`. Without them, those are the first and the last of `cuts`."""
+    date: StrictBool = False
+    """Whether it has dates. Queries cannot use those, but derived columns can."""
+    expression: _Expression = ""
+    """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if len(self.boundary_knots) == 1:
+            raise ValueError("boundary_knots must be two numbers")
         if self.time_grid and self.time_grid[0] < 0:
             raise ValueError("time_grid must not have negative times")
         return self
@@ -102,6 +118,8 @@ class CategoricalColumn(Strict):
     """Codes that stand for a missing value."""
     checkbox: StrictBool = False
     """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
+    expression: _Expression = ""
+    """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -113,6 +131,30 @@ class CategoricalColumn(Strict):
 
 
 Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind")]
+
+
+def column_value(column: Column, data: Array) -> Value:
+    """A column as R reads it, given its numbers or the indices of its levels."""
+    if isinstance(column, NumericColumn):
+        return Value("date" if column.date else "number", data)
+    text = Value("text", data, column.levels)
+    if not (numbers := level_numbers(column.levels)):
+        return text
+    data = text.translated(numbers)
+    return logical(data, np.isnan(data)) if is_logical(column.levels) else number(data, numbers)
+
+
+def type_of(columns: Mapping[str, Column], node: Node) -> Value:
+    """An expression's value for no rows. Raises `AnalyticsError` if it is invalid."""
+
+    def read(name: str) -> Value:
+        if name == SITE:
+            raise AnalyticsError(f"An expression cannot use `{SITE}`. In a formula, write an interaction with it.")
+        if name not in columns:
+            raise AnalyticsError(unknown_column(name, list(columns)))
+        return column_value(columns[name], np.empty(0))
+
+    return Evaluator(read).value(node)
 
 
 class Cohort(Strict):
@@ -190,6 +232,7 @@ class Plan(Strict):
     def _check(self) -> Self:
         if SITE in self.columns:
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
+        self._check_derived()
         for name, cohort in self.cohorts.items():
             try:
                 for column in cohort.complete:
@@ -202,9 +245,36 @@ class Plan(Strict):
                 raise ValueError(f"cohorts.{name}: {error}") from error
         return self
 
+    def _check_derived(self) -> None:
+        """A derived column can read the table's columns, and those derived before it."""
+        known = {name: column for name, column in self.columns.items() if not column.expression}
+        if len(self.columns) - len(known) > DERIVED_MAX:
+            raise ValueError(f"a plan can have at most {DERIVED_MAX} derived columns")
+        shapes: dict[str, Shape] = {name: (1, False) for name, own in known.items() if isinstance(own, NumericColumn)}
+        for name, column in self.columns.items():
+            if not column.expression:
+                continue
+            try:
+                node = parse_expression(column.expression)
+                _check_fit(column, node, type_of(known, node))
+                if self.disclosure == "guarded" and isinstance(column, NumericColumn):
+                    shapes[name] = shape_of(node, shapes.get)
+            except AnalyticsError as error:
+                raise ValueError(f"columns.{name}: {error}") from error
+            known[name] = column
+
+    def is_date(self, name: str) -> bool:
+        column = self.columns.get(name)
+        return isinstance(column, NumericColumn) and column.date
+
     def check_condition(self, text: str) -> None:
         """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
+        if self.is_date(condition.column) != self.is_date(condition.other or ""):
+            raise AnalyticsError(
+                "a condition can compare a date only with another date column: derive a column such as "
+                "late = 'entry >= \"2020-01-01\"', and write late == TRUE"
+            )
         if isinstance(self.column(condition.column), NumericColumn):
             if condition.other is not None:
                 if not isinstance(self.columns.get(condition.other), NumericColumn):
@@ -219,6 +289,19 @@ class Plan(Strict):
         else:
             for value in condition.values:
                 self.level(condition.column, value)
+
+
+def _check_fit(column: Column, node: Node, value: Value) -> None:
+    if not node.columns:
+        raise AnalyticsError(f"{node} uses no column")
+    if column.missing or (isinstance(column, CategoricalColumn) and column.checkbox):
+        raise AnalyticsError("a derived column has no missing codes or checkbox: declare them for its inputs")
+    if isinstance(column, NumericColumn):
+        if value.kind == "text" or column.date != (value.kind == "date"):
+            raise AnalyticsError(f"{node} is of the kind {value.kind}: remove the keys other than `expression`")
+    elif set(column.levels) != set(value.categories):
+        given = f"the levels {listed(value.categories)}" if value.categories else "no levels"
+        raise AnalyticsError(f"{node} has {given}: `levels` can only reorder them, so correct or remove it")
 
 
 def parse_plan(fields: Mapping[str, Any]) -> Plan:

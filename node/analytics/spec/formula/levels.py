@@ -1,17 +1,11 @@
 """How R reads a column with given levels from a CSV file: as numbers, as logical values, or as a factor."""
 
-import math
-import re
-from collections.abc import Sequence
-from typing import Final
-
-from node.analytics.spec.plan import SITE, CategoricalColumn, Plan
+from node.analytics.spec.expressions.syntax import parse_expression
+from node.analytics.spec.level_texts import declared_spelling, is_logical, level_labels, level_numbers
+from node.analytics.spec.plan import SITE, CategoricalColumn, Plan, type_of
 from node.analytics.spec.regression import Cox, Glm, Variable
 
-_NUMBER: Final = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
-_LOGICAL: Final = dict.fromkeys(("F", "FALSE", "False", "false"), 0.0) | dict.fromkeys(
-    ("T", "TRUE", "True", "true"), 1.0
-)
+__all__ = ["declared_spelling", "is_logical", "level_labels", "level_numbers"]
 
 
 def declared_levels(plan: Plan, name: str) -> tuple[str, ...]:
@@ -20,29 +14,10 @@ def declared_levels(plan: Plan, name: str) -> tuple[str, ...]:
     return column.levels if isinstance(column, CategoricalColumn) else ()
 
 
-def is_logical(levels: Sequence[str]) -> bool:
-    """Whether the levels are false and true."""
-    return len(levels) == 2 and {_LOGICAL.get(level) for level in levels} == {0, 1}
-
-
-def level_numbers(levels: Sequence[str]) -> tuple[float, ...]:
-    """The levels as numbers, or nothing unless all are distinct numbers or logical values."""
-    if is_logical(levels):
-        return tuple(_LOGICAL[level] for level in levels)
-    numbers = tuple(float(level) for level in levels if _NUMBER.fullmatch(level))
-    return numbers if len(set(filter(math.isfinite, numbers))) == len(levels) else ()
-
-
-def level_labels(levels: Sequence[str]) -> tuple[str, ...]:
-    """The levels as R prints them in a coefficient's name: `TRUE` for `true`, and `1` for `1.0`."""
-    if is_logical(levels):
-        return tuple("TRUE" if _LOGICAL[level] else "FALSE" for level in levels)
-    labels = tuple(f"{number:z.15g}" for number in level_numbers(levels))
-    return labels if len(set(labels)) == len(levels) else tuple(levels)
-
-
 def is_factor(plan: Plan, variable: Variable) -> bool:
     """Whether a variable is coded by indicators. A column whose levels are numbers needs `factor()` for that."""
+    if variable.transform == "expression":
+        return type_of(plan.columns, parse_expression(variable.column)).kind != "number"
     if variable.transform != "none":
         return variable.transform == "factor"
     levels = declared_levels(plan, variable.column)
@@ -62,11 +37,3 @@ def event_code(plan: Plan, query: Glm | Cox) -> int:
     if query.event_level is not None:
         return levels.index(query.event_level)
     return 0 if query.references.get(query.outcome) == levels[1] else 1
-
-
-def declared_spelling(levels: Sequence[str], text: str) -> str:
-    """The level that a user means, which may be `1.0` or `true` where results print `1` or `TRUE`."""
-    if text in levels:
-        return text
-    number = float(text) if _NUMBER.fullmatch(text) else _LOGICAL.get(text)
-    return next((level for level, own in zip(levels, level_numbers(levels), strict=False) if own == number), text)

@@ -1,0 +1,36 @@
+"""The basis of R's `splines::ns`: cubic B-splines, constrained to be linear beyond the boundary knots."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+
+from node.analytics.queries.regression.algebra import Array
+
+_ORDER: Final = 4
+
+
+def natural_spline(values: Array, knots: Sequence[float]) -> Array:
+    """The basis, with a row for each function. `knots` ascends from one boundary knot to the other."""
+    padded = np.pad(np.array(knots), _ORDER - 1, "edge")
+    ends = padded[[0, -1]]
+    inside = np.clip(values, *ends)
+    slopes = _b_splines(ends, padded, 1)[:, (values > inside).astype(np.intp)]
+    basis = _b_splines(inside, padded, 0) + slopes * (values - inside)
+    # R drops the first function, and rotates the others by the Householder reflections of the two constraints.
+    rotation = np.linalg.qr(_b_splines(ends, padded, 2)[1:], "complete").Q
+    return np.asarray(rotation[:, 2:].T @ basis[1:])
+
+
+def _b_splines(values: Array, knots: Array, derivative: int) -> Array:
+    """The Cox-de Boor recursion, for values within the knots."""
+    interval = np.minimum(np.searchsorted(knots, values, "right") - 1, len(knots) - _ORDER - 1)
+    basis = (np.arange(len(knots) - 1)[:, None] == interval).astype(np.float64)
+    for degree in range(1, _ORDER):
+        starts, ends = knots[:-degree, None], knots[degree:, None]
+        scaled = basis / np.where(ends > starts, ends - starts, np.inf)
+        if degree < _ORDER - derivative:
+            basis = (values - starts[:-1]) * scaled[:-1] + (ends[1:] - values) * scaled[1:]
+        else:
+            basis = degree * (scaled[:-1] - scaled[1:])
+    return basis

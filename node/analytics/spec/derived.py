@@ -1,0 +1,137 @@
+"""Adds derived columns to a plan: those that a study declares, and the expressions in a query's formula."""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, Final
+
+from pydantic import TypeAdapter, ValidationError
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.expressions.evaluation import Evaluator
+from node.analytics.spec.expressions.syntax import Node, parse_expression
+from node.analytics.spec.expressions.values import arguments
+from node.analytics.spec.names import quote
+from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan, type_of
+
+KNOTS_MAX: Final = 20
+_COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column)
+_NS: Final = "ns(x, knots = c(50, 65), Boundary.knots = c(30, 85))"
+
+
+def inferred_fields(columns: Mapping[str, Column], expression: str) -> dict[str, Any]:
+    """The kind of a derived column, and its levels. Raises `AnalyticsError`."""
+    value = type_of(columns, parse_expression(expression))
+    if levels := value.categories:
+        return {"kind": "categorical", "levels": levels, "expression": expression}
+    return {"kind": "numeric", "date": value.kind == "date", "expression": expression}
+
+
+def parse_with_derived(fields: Mapping[str, Any]) -> Plan:
+    """Like `parse_plan`, but a derived column needs only its expression, and may precede the columns of the table."""
+    if not isinstance(columns := fields.get("columns"), dict):
+        return parse_plan(fields)
+    derived = {name: own for name, own in columns.items() if isinstance(own, dict) and own.get("expression")}
+    filled = dict(columns)
+    try:
+        known = {name: _COLUMN.validate_python(own) for name, own in columns.items() if name not in derived}
+        for name, own in derived.items():
+            try:
+                inferred = inferred_fields(known, str(own["expression"]))
+            except AnalyticsError as error:
+                raise AnalyticsError(f"invalid plan: columns.{name}: {error}") from error
+            if "levels" in inferred and (own.get("kind") == "numeric" or own.keys() & _NUMERIC_KEYS):
+                inferred = {"kind": "numeric"}
+            filled[name] = inferred | own
+            known[name] = _COLUMN.validate_python(filled[name])
+    except ValidationError:
+        pass  # The plan's own validation names the key.
+    return parse_plan({**fields, "columns": filled})
+
+
+_NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
+
+
+def parse_definitions(texts: Iterable[str]) -> dict[str, str]:
+    """The expressions of a repeated `--derive NAME=EXPRESSION`, by name. Raises `AnalyticsError`."""
+    definitions = {}
+    for text in [texts] if isinstance(texts, str) else texts:
+        name, _, expression = (part.strip() for part in text.partition("="))
+        if not name or not expression or expression[0] == "=" or name[-1] in "<>!":
+            raise AnalyticsError(f"invalid --derive {text[:100]!r}: write NAME=EXPRESSION, such as 'old = age >= 65'")
+        if name.strip("`") in definitions:
+            raise AnalyticsError(f"--derive defines {name!r} twice: use another name")
+        definitions[name.strip("`")] = expression
+    return definitions
+
+
+def with_inputs(plan: Plan, names: Iterable[str]) -> list[str]:
+    """The plan's columns that are among `names`, or that those are derived from."""
+    needed = set(names)
+    for name, column in reversed(plan.columns.items()):
+        if name in needed and column.expression:
+            needed.update(parse_expression(column.expression).columns)
+    return [name for name in plan.columns if name in needed]
+
+
+def with_dependents(plan: Plan, names: Collection[str]) -> set[str]:
+    """`names`, and the columns that are derived from them."""
+    found = set(names)
+    for name, column in plan.columns.items():
+        if column.expression and found.intersection(parse_expression(column.expression).columns):
+            found.add(name)
+    return found
+
+
+def with_expressions(plan: Plan, expressions: Collection[str]) -> Plan:
+    """The plan with a column for each expression of a formula, named by its text. It is never encoded.
+
+    A spline's column has its argument. Raises `AnalyticsError`.
+    """
+    added: dict[str, Column] = {}
+    for text in expressions:
+        node = parse_expression(text)
+        if str(node) != text or node.kind == "column" or not node.columns:
+            raise AnalyticsError(f"{node} cannot be a variable of a model. Write an expression of columns.")
+        source = str(_spline_arguments(node)["x"] if node.is_call("ns") else node)
+        if text in plan.columns and plan.columns[text].expression != source:
+            raise AnalyticsError(f"{text} is also the name of a column. Write {quote(text)} for that, or I({text}).")
+        fields = inferred_fields(plan.columns, source)
+        if fields.get("date"):
+            raise AnalyticsError(f"{source} is a date. Subtract another date to get days.")
+        added[text] = _COLUMN.validate_python(fields | ({} if "levels" in fields else {"exposure": True}))
+    return plan.model_copy(update={"columns": plan.columns | added}) if added else plan
+
+
+def spline_knots(plan: Plan, text: str) -> tuple[float, ...]:
+    """The knots of a call to `ns`, from one boundary knot to the other. Raises `AnalyticsError`."""
+    node = parse_expression(text)
+    given = _spline_arguments(node)
+    if type_of(plan.columns, given["x"]).kind != "number":
+        raise AnalyticsError(f"{text} needs numbers, but {given['x']} is not numeric.")
+    constants = Evaluator(lambda name: type_of({}, Node("column", name)))
+    inner = constants.points(given["knots"])
+    column = plan.columns.get(given["x"].name) if given["x"].kind == "column" else None
+    outer: list[float] = []
+    if "Boundary.knots" in given:
+        outer = constants.points(given["Boundary.knots"])
+    elif isinstance(column, NumericColumn):
+        outer = [*(column.boundary_knots or (*column.cuts[:1], *column.cuts[1:][-1:]))]
+    if len(outer) != 2 or not max(map(abs, outer)) < float("inf"):
+        raise AnalyticsError(f"{text} needs two boundary knots, since no site knows the pooled range. Write {_NS}.")
+    if not outer[0] < inner[0] <= inner[-1] < outer[1] or len(inner) > KNOTS_MAX:
+        raise AnalyticsError(
+            f"{text} needs 1 to {KNOTS_MAX} knots between its boundary knots, which are {outer[0]:g} and "
+            f"{outer[1]:g}. To choose others, write {_NS}."
+        )
+    return outer[0], *inner, outer[1]
+
+
+def _spline_arguments(node: Node) -> dict[str, Node]:
+    given = arguments(node, _NS, 1, "x", "df", "knots", "intercept", "Boundary.knots")
+    if not node.is_call("ns") or "df" in given or "knots" not in given:
+        raise AnalyticsError(
+            f"{node} would place its knots at quantiles of the pooled rows, which no site knows. Take the median or "
+            f"quartiles from `lepton stats table1`, and write them as in ns({given['x']}, knots = c(50, 65))."
+        )
+    if str(given.get("intercept", "F")) not in ("F", "FALSE"):
+        raise AnalyticsError(f"{node} cannot have an intercept. Remove that argument.")
+    return given
