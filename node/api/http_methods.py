@@ -109,7 +109,13 @@ METHODS: Final[Mapping[str, Method]] = {
         **_MODEL_OPTIONS,
     ),
     "stats.km": _query(
-        "Estimate Kaplan-Meier curves.", {"time": Text, "event": Text}, by=Text | None, event_level=Level | None
+        "Estimate Kaplan-Meier curves.",
+        {"time": Text, "event": Text},
+        by=Text | None,
+        event_level=Level | None,
+        at=list[float] | float,
+        competing=bool,
+        censor_level=Level | None,
     ),
     "stats.cox": _query(
         "Fit a Cox model, such as `Surv(time, status) ~ age`.",

@@ -113,13 +113,39 @@ class Queries(ABC):
         *,
         by: str | None = None,
         event_level: str | None = None,
+        at: Sequence[float] = (),
+        competing: bool = False,
+        censor_level: str | None = None,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
     ) -> StatsResult:
-        """Estimate Kaplan-Meier curves. `event_level` is the level of `event` that is one; by default, the second."""
+        """Estimate Kaplan-Meier curves, or cumulative incidences with competing risks.
+
+        Args:
+            time: The column with the time to the event or to censoring.
+            event: The column with the status at that time.
+            by: The column whose levels each get a curve.
+            event_level: The level of `event` that is an event. By default, the second of two.
+            at: The times at which to state the curves, in `json["at"]`.
+            competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
+                show. Only for exact studies and local files.
+            censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
+            study: The study's id, or a prefix.
+            cohort: The name of one of the study's cohorts.
+            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
+        """
+        times = (at,) if isinstance(at, int | float | str) else tuple(at)
         request = QueryRequest(
-            lambda _: KaplanMeier(time=time, event=event, by=by, event_level=_level(event_level)),
+            lambda _: KaplanMeier(
+                time=time,
+                event=event,
+                by=by,
+                event_level=_level(event_level),
+                at=times,
+                competing=competing,
+                censor_level=_level(censor_level),
+            ),
             columns(time, factors=[event, by]),
         )
         return await self._run(request.filtered(where), study, cohort)

@@ -17,8 +17,8 @@ from node.operator.actor import caller
 
 _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")
-_OPTIONS = ("time", "event", "event_level", "by", "family", "ties", "weights", "cohort")
-_FLAGS = ("robust", "anova", "meta_analysis", "ph_test")
+_OPTIONS = ("time", "event", "event_level", "censor_level", "by", "family", "ties", "weights", "cohort")
+_FLAGS = ("competing", "robust", "anova", "meta_analysis", "ph_test")
 _HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
@@ -58,6 +58,7 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
         words += [] if query.ipw is None else ["--ipw", query.ipw.formula]
         words += [word for text in query.contrasts for word in ("--contrast", text)]
     words += [word for name in _OPTIONS if name in given for word in (f"--{name.replace('_', '-')}", given[name])]
+    words += ["--at", ",".join(f"{time:.15g}" for time in given["at"])] if "at" in given else []
     words += [word for text in query.where for word in ("--where", text)]
     return shlex.join([*words, *(f"--{name.replace('_', '-')}" for name in _FLAGS if name in given)])
 

@@ -265,6 +265,15 @@ def km(
     event_level: Annotated[
         str | None, typer.Option(help="The level of --event that is an event. Default: the second of two.")
     ] = None,
+    at: Annotated[
+        list[str] | None, typer.Option(metavar="TIMES", help="State the curves at these times, such as 365,1825.")
+    ] = None,
+    competing: Annotated[
+        bool, typer.Option("--competing", help="Estimate the cumulative incidence of each level of --event.")
+    ] = False,
+    censor_level: Annotated[
+        str | None, typer.Option(help="With --competing, the level that means censored, unless it is 0 or says so.")
+    ] = None,
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
@@ -277,11 +286,26 @@ def km(
 ) -> None:
     """Estimate Kaplan-Meier curves and median survival, with a log-rank test.
 
-    Example: lepton stats km --time days --event died --by arm --out km.svg
+    Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
+    try:
+        times = [float(time) for text in at or () for time in text.split(",")]
+    except ValueError:
+        raise typer.BadParameter("write numbers in the unit of --time, such as 365,1825", param_hint="--at") from None
 
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort, where=where or ())
+        return stats.km(
+            time,
+            event,
+            by=by,
+            event_level=event_level,
+            at=times,
+            competing=competing,
+            censor_level=censor_level,
+            study=study,
+            cohort=cohort,
+            where=where or (),
+        )
 
     _run(context, _Source(data, missing, real, read_as), estimate, out, json)
 

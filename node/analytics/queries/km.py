@@ -1,8 +1,8 @@
-"""Kaplan-Meier curves and the log-rank test.
+"""Kaplan-Meier curves and the log-rank test in guarded studies.
 
 The first sum counts each group's events. The second counts events and censorings on the plan's time grid. The log-rank
-test uses those counts, but the result holds only the merged steps of `survival_steps`, from which the report derives
-everything else. A site that applies the cell rules to its own rows merges them before the sum. That
+test uses those counts, but the result holds only the curve at the ends of `survival_intervals`, or in version 1 the
+merged `survival_steps`. A site that applies the cell rules to its own rows merges them before the sum. That
 would distort the test, so it is then stratified by site, in a third sum.
 
 The events of all levels add up to the rows, so queries about the common levels of a status would reveal the count of a
@@ -17,7 +17,8 @@ from numpy.typing import NDArray
 from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.rules import cell_counts, exclusion, in_condition, is_small
-from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
+from node.analytics.queries.survival import Counts, Floats, censor_beyond_grid, log_rank, log_rank_scores
+from node.analytics.queries.survival_intervals import interval_limits, midpoints, publish_curve, round_times
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
@@ -46,20 +47,70 @@ def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
     return (0.0, *(time for time in grid if time > 0))
 
 
-class KaplanMeierProcedure(Procedure):
-    """Publishes each group's steps, and the log-rank statistic."""
+class SurvivalProcedure(Procedure):
+    """What guarded and exact curves have in common."""
 
     def __init__(self, analysis: Analysis) -> None:
         super().__init__(analysis)
         assert isinstance(analysis.query, KaplanMeier)
         self._query = query = analysis.query
-        self._grid = np.array(time_grid(analysis, query.time))
-        self._event = _event_code(analysis, query)
+        if query.event == SITE or analysis.is_numeric(query.event):
+            raise AnalyticsError(
+                f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not."
+            )
         self._statuses = analysis.levels(query.event)
         self._groups = (None,) if query.by is None else analysis.levels(query.by)
         if query.by == query.event:
             raise AnalyticsError(f"Column {query.by} cannot be both the event and the group. Change --by.")
-        if len(self._groups) > GROUPS_MAX or self._cells > CELLS_MAX:
+        if len(self._groups) > GROUPS_MAX:
+            raise AnalyticsError(f"{len(self._groups)} groups are too many. Choose a --by column with fewer levels.")
+        if query.censor_level is not None and not query.competing:
+            raise AnalyticsError("Without --competing, all levels but the event are censored. Remove --censor-level.")
+
+    @property
+    def groups_max(self) -> int:
+        return 0 if self._query.by is None else len(self._groups)
+
+    def explain_veto(self, rule: str) -> str:
+        if rule != Rule.DOMAIN:
+            return ""
+        query = self._query
+        missing = option("--missing", query.time, "CODE")
+        where = option("--where", f"{in_condition(query.time)} >= 0")
+        if self.analysis.version == 1:
+            # The owners must agree on these bytes. Daemons show the quoted commands instead.
+            missing, where = f"--missing {query.time}=CODE", f"--where '{query.time} >= 0'"
+        exclude = f"`lepton study amend --cohort NAME {where}`" if self.analysis.is_guarded else f"`{where}`"
+        return (
+            f"A site has negative times in column {query.time}. If they are codes for a missing value, run "
+            f"`lepton study amend {missing}`. Otherwise correct them, or exclude them with "
+            f"{exclude}."
+        )
+
+    def _check_times(self, frame: Frame) -> None:
+        time = self._query.time
+        if negative := np.count_nonzero(frame.numbers[time] < 0):
+            own = (
+                f"There are negative times in column {time}, in {negative:,} of {frame.rows:,} rows. Correct or remove "
+                f"those rows, or declare a code with {option('--missing', time, 'CODE')}."
+            )
+            raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN) if self.analysis.is_protected else own)
+
+    def _status_counts(self, frame: Frame) -> Counts:
+        factors = self._query.columns[1:][::-1]
+        return cell_counts(self.analysis, frame, factors).reshape(len(self._groups), -1)
+
+
+class KaplanMeierProcedure(SurvivalProcedure):
+    """Publishes each group's guarded curve, and the log-rank statistic."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        super().__init__(analysis)
+        if self._query.competing:
+            analysis.require_exact("--competing", "the steps of several causes together could single out rows")
+        self._grid = np.array(time_grid(analysis, self._query.time))
+        self._event = event_code(analysis, self._query)
+        if self._cells > CELLS_MAX:
             raise AnalyticsError(
                 f"{len(self._groups)} groups on a grid of {len(self._grid):,} times are too many. "
                 "Choose a --by column with fewer levels, or a coarser time_grid."
@@ -70,7 +121,7 @@ class KaplanMeierProcedure(Procedure):
         groups, levels = len(self._groups), len(self._statuses)
         return (
             Size(counts=groups * levels, flags=2 * groups * levels if levels > 2 else 0),
-            Size(counts=self._cells + groups + 1),
+            Size(counts=self._cells * min(self.analysis.version, 2) + groups + 1),
             Size(reals=groups * (groups + 1)),
         )
 
@@ -79,21 +130,11 @@ class KaplanMeierProcedure(Procedure):
         return 3
 
     @property
-    def groups_max(self) -> int:
-        return 0 if self._query.by is None else len(self._groups)
-
-    @property
     def _cells(self) -> int:
         return 2 * len(self._groups) * (len(self._grid) + 1)
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
-        time = self._query.time
-        if negative := np.count_nonzero(frame.numbers[time] < 0):
-            own = (
-                f"There are negative times in column {time}, in {negative:,} of {frame.rows:,} rows. Correct or remove "
-                f"those rows, or declare a code with {option('--missing', time, 'CODE')}."
-            )
-            raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN) if self.analysis.is_protected else own)
+        self._check_times(frame)
         if own_cells:
             statuses, k = self._status_counts(frame), self.analysis.k
             self._require_events(statuses)
@@ -106,19 +147,8 @@ class KaplanMeierProcedure(Procedure):
 
     def explain_veto(self, rule: str) -> str:
         query, k = self._query, self.analysis.k
-        if rule == Rule.DOMAIN:
-            missing = option("--missing", query.time, "CODE")
-            where = option("--where", f"{in_condition(query.time)} >= 0")
-            if self.analysis.version == 1:
-                # The owners must agree on these bytes. Daemons show the quoted commands instead.
-                missing, where = f"--missing {query.time}=CODE", f"--where '{query.time} >= 0'"
-            return (
-                f"A site has negative times in column {query.time}. If they are codes for a missing value, run "
-                f"`lepton study amend {missing}`. Otherwise correct them, or exclude them with "
-                f"`lepton study amend --cohort NAME {where}`."
-            )
         if rule != Rule.CELL_SIZE:
-            return ""
+            return super().explain_veto(rule)
         rare = ""
         if len(self._statuses) > 2:
             rare = (
@@ -144,14 +174,19 @@ class KaplanMeierProcedure(Procedure):
         if len(self._statuses) > 2:
             has_few, has_enough = first.flags.reshape(2, groups, -1)
             self._require_levels(has_few & ~has_enough if self.own_cells else is_small(statuses, self.analysis.k))
-        totals = yield from counts(self.sizes[1].counts, self._summed_times)
-        events, censored = totals[: self._cells].reshape(2, groups, -1)
-        *hides_events, is_rounded = (totals[self._cells :] > 0).tolist()
-        if (events.sum(1) != statuses[:, self._event]).any() or ((events + censored).sum(1) != statuses.sum(1)).any():
+        size = self._cells * (1 + self._sums_limits)
+        totals = yield from counts(size + groups + 1, self._summed_times)
+        limits = totals[:size].reshape(-1, 2, groups, len(self._grid) + 1)
+        *hides_events, is_rounded = (totals[size:] > 0).tolist()
+        if (limits[:, 0].sum(2) != statuses[:, self._event]).any() or (limits.sum((1, 3)) != statuses.sum(1)).any():
             raise InconsistentSumsError
-        test = yield from self._test(events, censored)
-        query = self._query
-        return {
+        cells = limits[0].copy()
+        if self._sums_limits:
+            for at in np.ndindex(2, groups):
+                cells[at] = midpoints(limits[0][at], limits[1][at])
+        test = yield from self._test(*cells)
+        query, rounded = self._query, round_times(self._grid, cells.sum((0, 1)), self.analysis.k)
+        result: Result = {
             "time": query.time,
             "event": query.event,
             "event_level": self._statuses[self._event],
@@ -160,27 +195,39 @@ class KaplanMeierProcedure(Procedure):
             "is_rounded": is_rounded,
             "is_merged_by_site": self.own_cells,
             "groups": [
-                {"level": level, **self._publish(events[i], censored[i], hides_events=hides_events[i])}
+                {"level": level, **self._publish(cells[:, i], limits[:, :, i], rounded, hides_events=hides_events[i])}
                 for i, level in enumerate(self._groups)
                 if statuses[i].any()
             ],
             "log_rank": test,
         }
+        if self.analysis.version == 1:
+            return result
+        method = "bounds" if self.own_cells else "intervals"
+        return result | {"method": method, "merged": True, "round_times": self._grid[rounded].tolist()}
+
+    @property
+    def _sums_limits(self) -> bool:
+        """Whether a site sends the earliest and the latest times of its rows, instead of one count for each time."""
+        return self.own_cells and self.analysis.version >= 2
 
     def _test(self, events: Counts, censored: Counts) -> Steps[dict[str, Any] | None]:
         def own_scores(frame: Frame) -> Floats:
-            return log_rank_scores(*_censor_beyond_grid(*self._time_counts(frame)))
+            return log_rank_scores(*censor_beyond_grid(*self._time_counts(frame)))
 
         test = None
         if self.own_cells and self._query.by not in (None, SITE):
             test = log_rank((yield from reals(self.sizes[2].reals, own_scores)).reshape(-1, len(self._groups)))
         is_stratified = test is not None
-        test = test or log_rank(log_rank_scores(*_censor_beyond_grid(events, censored)))
+        test = test or log_rank(log_rank_scores(*censor_beyond_grid(events, censored)))
         return None if test is None else {"chi_square": test[0], "df": test[1], "is_stratified": is_stratified}
 
-    def _publish(self, events: Counts, censored: Counts, *, hides_events: bool) -> dict[str, Any]:
-        merged, merged_censored = merge_steps(events, censored, self.analysis.k)
-        shown, shown_censored = _censor_beyond_grid(merged, merged_censored)
+    def _publish(self, cells: Counts, limits: Counts, rounded: list[int], *, hides_events: bool) -> dict[str, Any]:
+        (events, censored), k = cells, self.analysis.k
+        if self.analysis.version >= 2 and not self.own_cells:
+            return publish_curve(self._grid, events, censored, rounded, k)
+        merged, merged_censored = merge_steps(events, censored, k)
+        shown, shown_censored = censor_beyond_grid(merged, merged_censored)
         return {
             "rows": int(events.sum() + censored.sum()),
             "events": int(merged.sum()),
@@ -190,7 +237,7 @@ class KaplanMeierProcedure(Procedure):
                 {"time": float(self._grid[i]), "events": int(shown[i]), "censored": int(shown_censored[i])}
                 for i in np.flatnonzero(shown + shown_censored)
             ],
-        }
+        } | ({"earliest": limits[0].tolist(), "latest": limits[1].tolist()} if self._sums_limits else {})
 
     @property
     def _remedy(self) -> str:
@@ -217,10 +264,6 @@ class KaplanMeierProcedure(Procedure):
                 f"other levels would reveal their number. To exclude it, {exclusion(self.analysis, name, rare)}.",
             )
 
-    def _status_counts(self, frame: Frame) -> Counts:
-        factors = self._query.columns[1:][::-1]
-        return cell_counts(self.analysis, frame, factors).reshape(len(self._groups), -1)
-
     def _status_flags(self, frame: Frame) -> NDArray[np.bool_]:
         """Which levels have a few rows, and which have enough, at a site that must not send their counts."""
         if len(self._statuses) <= 2 or not self.own_cells:
@@ -244,10 +287,13 @@ class KaplanMeierProcedure(Procedure):
     def _summed_times(self, frame: Frame) -> Counts:
         """The counts by status, group and time, then whether each group hides events, and any time is rounded."""
         cells = self._time_counts(frame)
-        events = cells[0].sum(1)
-        if self.own_cells:
-            for group in range(len(self._groups)):
-                cells[:, group] = merge_steps(cells[0, group], cells[1, group], self.analysis.k)
+        events, k, groups = cells[0].sum(1), self.analysis.k, cells.swapaxes(0, 1)
+        if self._sums_limits:
+            cells = np.concatenate(
+                np.stack([interval_limits(self._grid, each[0], each[1], k) for each in groups], axis=2)
+            )
+        elif self.own_cells:
+            cells = np.stack([merge_steps(each[0], each[1], k) for each in groups], axis=1)
         times = frame.numbers[self._query.time]
         above = np.append(self._grid, 0)[np.searchsorted(self._grid, times * _BELOW_ROUNDING_ERROR)]
         return np.append(cells, [*(cells[0].sum(1) < events), (times < above * _BELOW_ROUNDING_ERROR).any()])
@@ -264,16 +310,8 @@ class KaplanMeierProcedure(Procedure):
         return np.bincount(cells, minlength=self._cells).reshape(2, len(self._groups), -1)
 
 
-def _censor_beyond_grid(events: Counts, censored: Counts) -> tuple[Counts, Counts]:
-    """End the follow-up at the grid's last time."""
-    shortened = censored[..., :-1].copy()
-    shortened[..., -1] += events[..., -1] + censored[..., -1]
-    return events[..., :-1], shortened
-
-
-def _event_code(analysis: Analysis, query: KaplanMeier) -> int:
-    if query.event == SITE or analysis.is_numeric(query.event):
-        raise AnalyticsError(f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not.")
+def event_code(analysis: Analysis, query: KaplanMeier) -> int:
+    """The index of the level that is the event. Raises `AnalyticsError`."""
     levels = analysis.levels(query.event)
     if query.event_level in levels:
         return levels.index(query.event_level)

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
+from node.analytics.queries.exact_km import ExactKaplanMeierProcedure
 from node.analytics.queries.histogram import HistogramProcedure
 from node.analytics.queries.km import KaplanMeierProcedure
 from node.analytics.queries.regression.cox import CoxProcedure
@@ -18,7 +19,7 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
     "glm": GlmProcedure,
     "cox": CoxProcedure,
-    "km": KaplanMeierProcedure,
+    "km": lambda analysis: (KaplanMeierProcedure if analysis.is_guarded else ExactKaplanMeierProcedure)(analysis),
     "validate": ValidateProcedure,
     "table1": Table1Procedure,
     "crosstab": CrosstabProcedure,

@@ -27,6 +27,13 @@ def product_limit(events: Counts, censored: Counts) -> Floats:
     return np.cumprod(1 - events / np.maximum(at_risk(events, censored), 1), dtype=np.float64)
 
 
+def censor_beyond_grid(events: Counts, censored: Counts) -> tuple[Counts, Counts]:
+    """End the follow-up at the grid's last time."""
+    shortened = censored[..., :-1].copy()
+    shortened[..., -1] += events[..., -1] + censored[..., -1]
+    return events[..., :-1], shortened
+
+
 def median_span(curve: Floats) -> tuple[int, int] | None:
     """The indices of the two times whose mean is R's median, or None if the curve stays above 0.5.
 

@@ -10,21 +10,23 @@ from node.analytics.queries.survival import Counts, Floats, at_risk, median_span
 
 
 def merge_steps(events: Counts, censored: Counts, k: int) -> tuple[Counts, Counts]:
-    """Move rows between times until every count is 0 or at least k. The last time stands for any beyond the grid.
-
-    If only 1 to k - 1 rows are censored, the last events become censorings until there are k. The caller checks that
-    no events remain, or at least k.
-    """
-    if 0 < (total := int(censored.sum())) < k:
-        kept = np.diff(np.minimum(np.cumsum(events), events.sum() - (k - total)), prepend=0)
-        hidden = events - kept
-    else:
-        kept, hidden = events, np.zeros_like(events)
-    merged_events, merged_censored = _merge(kept, k), _merge(censored + hidden, k)
+    """Move rows between times until every count is 0 or at least k. The last time stands for any beyond the grid."""
+    merged_events, merged_censored = (_merge(each, k) for each in hide_few_censorings(events, censored, k))
     _keep_survivors(merged_events, merged_censored, product_limit(events, censored))
     if (median := _publishable_median(events, censored, k)) is not None:
         _move_crossing(merged_events, merged_censored, median)
     return merged_events, merged_censored
+
+
+def hide_few_censorings(events: Counts, censored: Counts, k: int) -> tuple[Counts, Counts]:
+    """If only 1 to k - 1 rows are censored, the last events become censorings until there are k.
+
+    The caller checks that no events remain, or at least k.
+    """
+    if not 0 < (total := int(censored.sum())) < k:
+        return events, censored
+    kept = np.diff(np.minimum(np.cumsum(events), events.sum() - (k - total)), prepend=0)
+    return kept, censored + events - kept
 
 
 def _merge(counts: Counts, k: int) -> Counts:

@@ -18,6 +18,8 @@ class Column(inputs.Column):
     """A column. It is categorical if it has levels."""
 
     checkbox: bool = False
+    label: str = ""
+    unit: str = ""
 
 
 class Plan(inputs.Plan):
@@ -26,10 +28,18 @@ class Plan(inputs.Plan):
     disclosure: Literal["guarded", "exact"] = "guarded"
     columns: dict[str, Column]  # type: ignore[assignment]
 
+    def label(self, name: str, *, unit: bool = True) -> str:
+        """A column as readers know it, such as `Follow-up (days)`."""
+        column = self.columns.get(name, Column())
+        return (column.label or name) + (f" ({column.unit})" if unit and column.unit else "")
+
 
 class Descriptive(inputs.Descriptive):
     """A query that fits no model."""
 
+    at: tuple[float, ...] = ()
+    competing: bool = False
+    censor_level: str | None = None
     where: tuple[str, ...] = ()
 
 

@@ -1,16 +1,296 @@
-"""The report of Kaplan-Meier curves."""
+"""The report of survival curves or cumulative incidences: medians, values at stated times, the steps and the figure."""
 
-from dataclasses import replace
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from typing import Any, Final
 
-from node.analytics.reports.format1 import km
+from scipy.special import chdtrc
+
+from node.analytics.reports.format1.km import COARSE_GRID_POINTS, NOT_REACHED, _ticks
+from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number, p_value, plain, text_cell
 from node.analytics.reports.format1.remedies import option
-from node.analytics.reports.format1.report import Report
-from node.analytics.reports.format4.inputs import Analysis, Result
+from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.format4.inputs import Analysis, Descriptive, Result
+from node.analytics.reports.format4.render.survival import Line, Panel, SurvivalFigure
+from node.analytics.reports.format4.survival_curves import Curve, Step, exact_curves
+from node.analytics.reports.format4.survival_guarded import WITHHELD, bounded_curve, interval_curve
+
+_HIDDEN: Final = Cell(None, "*")
+_MEDIANS: Final = ("median", "median_ci_low", "median_ci_high")
+_FIGURES: Final = {
+    "exact": "Bands are pointwise 95% confidence intervals",
+    "intervals": "Dots are the published probabilities, in their 95% confidence band. The lines only connect them",
+    "bounds": "The curve lies within the dark band, and its 95% confidence band within the light one",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Group:
+    label: str
+    fields: dict[str, Any]
+    """The group's level and counts."""
+    curves: Sequence[Curve]
 
 
 def report(result: Result, analysis: Analysis) -> Report:
-    """The curves, their medians and the log-rank test."""
-    earlier, time = km.report(result, analysis), result["time"]
-    quoted = option("--time-grid", (f"`{time}`" if "=" in time else time) + "=FROM:TO:STEP")
-    warnings = (text.replace(f"--time-grid {time}=FROM:TO:STEP", quoted) for text in earlier.warnings)
-    return replace(earlier, warnings=tuple(warnings))
+    """Medians, the curves at the query's times or at round ones, their steps, and the log-rank test."""
+    query, method = analysis.query, result.get("method", "bounds")
+    assert isinstance(query, Descriptive)
+    grid = (0.0, *(time for time in analysis.plan.columns[query.time].time_grid if time > 0))
+    groups = [_group(fields, result, query, grid) for fields in result["groups"]]
+    end = max(group.curves[0].steps[-1].time for group in groups)
+    ticks = tuple(time for time in result.get("round_times") or _ticks(end) if time <= end)
+    gaps = [later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0]
+    gaps = gaps if result.get("is_rounded") else []
+    test = result["log_rank"]
+    test = test and {**test, "p": float(chdtrc(test["df"], test["chi_square"]))}
+    name, heading = "incidence" if query.competing else "survival", query.by or "group"
+    stated = [(group, curve, _stated(curve, query.at or ticks[1:])) for group in groups for curve in group.curves]
+    if not query.at and method == "exact":
+        stated = [(group, curve, [step for step in steps if step.at_risk]) for group, curve, steps in stated]
+    every = [(group, curve, _listed(curve, method)) for group in groups for curve in group.curves]
+    over_time = _step_table("Cumulative incidence" if query.competing else "Survival over time", heading, stated)
+    tables = (
+        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method),
+        over_time,
+        replace(_step_table("Steps", heading, every, with_counts=True), is_data=True),
+    )
+    figure = _figure(groups, analysis, method, ticks, "" if test is None else f"Log-rank {_p_text(test)}")
+    json = {
+        **{"rows_per_step": 1, "is_rounded": False, "is_merged_by_site": False, "method": method, **result},
+        "groups": [_group_json(*each, method) for each in zip(groups, figure.at_risk, strict=True)],
+        "log_rank": test,
+        "time_resolution": max(gaps, default=0.0),
+        "at_risk_times": list(ticks),
+        "at": [
+            {"group": group.fields["level"], **({"cause": curve.cause} if query.competing else {}), **_json(step, name)}
+            for group, curve, steps in stated
+            for step in steps
+        ],
+    }
+    title = f"{'Cumulative incidence over' if query.competing else 'Kaplan-Meier estimate of'} {query.time}"
+    facts = (*_facts(result, query, test), ("Resolution", _resolution(result, method, gaps)))
+    warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end))
+    title += f" by {query.by}" if query.by else ""
+    marks = ", and ticks mark censored rows" if any(line.marks for line in figure.panels[0].lines) else ""
+    return Report(title, tables, (*facts, ("Figure", _FIGURES[method] + marks)), warnings, figure, json)
+
+
+def _group(fields: dict[str, Any], result: Result, query: Descriptive, grid: tuple[float, ...]) -> _Group:
+    label, method = fields["level"] or "all", result.get("method")
+    if method != "exact":
+        curve = interval_curve(fields) if method == "intervals" else bounded_curve(fields, result, grid)
+        keys = ("level", "rows", "events", "hides_events", "events_beyond_grid")
+        return _Group(label, {key: fields[key] for key in keys}, [curve])
+    curves, events = (
+        exact_curves(fields, result["causes"] if query.competing else None),
+        sum(map(sum, fields["events"])),
+    )
+    counts = {
+        "rows": events + sum(fields["censored"]),
+        "events": events,
+        "hides_events": False,
+        "events_beyond_grid": 0,
+    }
+    shown = [curve for curve in curves if curve.cause is None or query.event_level in (None, curve.cause)]
+    return _Group(label, {"level": fields["level"], **counts}, shown)
+
+
+def _stated(curve: Curve, times: Sequence[float]) -> list[Step]:
+    """As in R's summary, the counts are those since the time before."""
+    ends = [0, *(bisect_right(curve.steps, time, key=lambda step: step.time) for time in times)]
+    return [
+        replace(
+            curve.at(time), events=sum(each.events for each in steps), censored=sum(each.censored for each in steps)
+        )
+        for time, steps in zip(times, (curve.steps[first:last] for first, last in pairwise(ends)), strict=True)
+    ]
+
+
+def _listed(curve: Curve, method: str) -> list[Step]:
+    if method == "bounds":
+        return [step for step in curve.steps if step.events or step.censored]
+    return list(curve.steps)
+
+
+def _json(step: Step, name: str) -> dict[str, Any]:
+    record = {name if key == "value" else key: getattr(step, key) for key in Step.__slots__}
+    for key, names in (("bounds", (f"{name}_min", f"{name}_max")), ("ci_widened", ("widened_low", "widened_high"))):
+        if (pair := record.pop(key)) is not None:
+            record |= zip(names, pair, strict=True)
+    return record
+
+
+def _group_json(group: _Group, at_risk: Sequence[int | None], method: str) -> dict[str, Any]:
+    fields, first = group.fields | {"at_risk": list(at_risk)}, group.curves[0]
+    if first.cause is not None:
+        steps = [{"cause": each.cause, **_json(step, "incidence")} for each in group.curves for step in each.steps]
+        return fields | {"steps": steps}
+    medians = dict(zip(_MEDIANS, first.medians, strict=True))
+    return (
+        fields
+        | {name: None if time == WITHHELD else time for name, time in medians.items()}
+        | {"withheld": [name for name, time in medians.items() if time == WITHHELD], "median_ci_widened": None}
+        | first.extras
+        | {"steps": [_json(step, "survival") for step in _listed(first, method)]}
+    )
+
+
+def _median_table(heading: str, groups: Sequence[_Group], method: str) -> Table:
+    rows = []
+    for group in groups:
+        curve, events = group.curves[0], count_cell(group.fields["events"])
+        events = text_cell(f"at least {events.text}") if group.fields["hides_events"] else events
+        medians = [_HIDDEN if isinstance(time, str) else Cell(time, _time_text(time)) for time in curve.medians]
+        if method == "bounds":
+            medians[1:] = (
+                text_cell(NOT_REACHED if low is None else f"{plain(low)} to {_time_text(high)}")
+                for low, high in curve.extras.values()
+            )
+        rows.append((text_cell(group.label), count_cell(group.fields["rows"]), events, *medians))
+    limits = ("lies in", "widened CI") if method == "bounds" else ("95% CI low", "95% CI high")
+    return Table("Median survival", (heading, "n", "events", "median", *limits), tuple(rows))
+
+
+def _count_table(heading: str, groups: Sequence[_Group]) -> Table:
+    rows = []
+    for group in groups:
+        events = [sum(step.events for step in curve.steps) for curve in group.curves]
+        counts = (group.fields["rows"], group.fields["rows"] - group.fields["events"], *events)
+        rows.append((text_cell(group.label), *map(count_cell, counts)))
+    return Table(
+        "Events", (heading, "n", "censored", *(f"cause {each.cause}" for each in groups[0].curves)), tuple(rows)
+    )
+
+
+def _step_table(
+    title: str, heading: str, curves: Sequence[tuple[_Group, Curve, Sequence[Step]]], *, with_counts: bool = False
+) -> Table:
+    every = [(group, curve, step) for group, curve, steps in curves for step in steps]
+    is_incidence, is_guarded = curves[0][1].cause is not None, any(step.bounds for _, _, step in every)
+    is_widened = any(step.ci_widened for _, _, step in every)
+
+    def shares(name: str) -> list[Cell]:
+        values = [(getattr(step, name), curve.decimals) for _, curve, step in every]
+        return [_HIDDEN if each is None and is_guarded else Cell(each, fixed(each, digits)) for each, digits in values]
+
+    def ranges(name: str) -> list[Cell]:
+        pairs = [(getattr(step, name), curve.decimals) for _, curve, step in every]
+        return [text_cell(" to ".join(fixed(x, digits) for x in pair)) if pair else BLANK for pair, digits in pairs]
+
+    def counts(name: str) -> list[Cell]:
+        return [_HIDDEN if (each := getattr(step, name)) is None else count_cell(each) for _, _, step in every]
+
+    columns = [(heading, [text_cell(group.label) for group, _, _ in every])]
+    columns += [("cause", [text_cell(str(curve.cause)) for _, curve, _ in every])] if is_incidence else []
+    columns += [("time", [Cell(step.time, plain(step.time)) for _, _, step in every]), ("at risk", counts("at_risk"))]
+    columns += [(name, counts(name)) for name in ("events", "censored") if with_counts]
+    columns += [("incidence" if is_incidence else "survival", shares("value"))]
+    if not is_widened:
+        columns += [("95% CI low", shares("ci_low")), ("95% CI high", shares("ci_high"))]
+    if not is_guarded:
+        columns += [("std. error", [Cell(step.std_error, fixed(step.std_error, 4)) for _, _, step in every])]
+    elif any(step.value is None for _, _, step in every):
+        cells = zip(ranges("bounds"), every, strict=True)
+        columns += [("lies in", [cell if step.value is None else BLANK for cell, (_, _, step) in cells])]
+    columns += [("widened CI", ranges("ci_widened"))] if is_widened else []
+    return Table(title, tuple(name for name, _ in columns), tuple(zip(*(cells for _, cells in columns), strict=True)))
+
+
+def _figure(
+    groups: Sequence[_Group], analysis: Analysis, method: str, ticks: tuple[float, ...], note: str
+) -> SurvivalFigure:
+    query, plan = analysis.query, analysis.plan
+    assert isinstance(query, Descriptive)
+    names = [group.label for group in groups] if query.by else ["All"]
+    causes = [curve.cause for curve in groups[0].curves]
+    key = "" if query.by is None else "Site" if query.by == "site" else plan.label(query.by)
+    if not query.competing:
+        panels = [Panel("Survival probability", key, [Line(*each) for each in _named(names, groups, 0)])]
+    elif query.by is None and len(causes) > 1:
+        lines = [Line(str(curve.cause), curve) for curve in groups[0].curves]
+        panels = [Panel("Cumulative incidence", plan.label(query.event), lines)]
+    else:
+        event = plan.label(query.event, unit=False)
+        panels = [
+            Panel(f"Cumulative incidence ({event}: {cause})", key, [Line(*each) for each in _named(names, groups, at)])
+            for at, cause in enumerate(causes)
+        ]
+    at_risk = tuple(tuple(group.curves[0].at(time).at_risk for time in ticks) for group in groups)
+    return SurvivalFigure(
+        "survival", plan.label(query.time), "", (), ticks, at_risk, "", method, tuple(panels), tuple(names), note
+    )
+
+
+def _named(names: Sequence[str], groups: Sequence[_Group], cause: int) -> Iterator[tuple[str, Curve]]:
+    return zip(names, (group.curves[cause] for group in groups), strict=True)
+
+
+def _time_text(time: float | None) -> str:
+    return NOT_REACHED if time is None else plain(time)
+
+
+def _p_text(test: dict[str, Any]) -> str:
+    return f"p {text[0]} {text[1:]}" if (text := p_value(test["p"])).startswith("<") else f"p = {text}"
+
+
+def _facts(result: Result, query: Descriptive, test: dict[str, Any] | None) -> Iterator[tuple[str, str]]:
+    if query.competing:
+        yield "Competing events", f"{query.event} = {', '.join(result['causes'])}; other rows are censored"
+        yield "Method", "Aalen-Johansen"
+        return
+    yield "Event", f"{query.event} = {result['event_level']}; other rows are censored"
+    if test is not None:
+        method = "; approximate, from the merged steps" if result.get("is_merged_by_site") else ""
+        method = "; stratified by site" if test["is_stratified"] else method
+        yield "Log-rank test", f"chi-square {number(test['chi_square'])} on {test['df']} df, {_p_text(test)}{method}"
+    elif query.by is not None:
+        yield "Log-rank test", "undefined, because no two groups are at risk of the same event"
+
+
+def _resolution(result: Result, method: str, gaps: Sequence[float]) -> str:
+    text = "no time needed rounding"
+    if gaps:
+        text = (
+            f"times are rounded to a grid with gaps of {' to '.join(dict.fromkeys(map(plain, (min(gaps), max(gaps)))))}"
+        )
+    if method == "exact":
+        return text
+    where = " at each site" if result["is_merged_by_site"] else ""
+    return (
+        f"{text}. Events and censorings are each merged{where} into steps of at least {result['rows_per_step']} rows. "
+        "A value that the steps don't determine is withheld (*). Numbers at risk are approximate"
+    )
+
+
+def _group_warnings(groups: Sequence[_Group], result: Result, query: Descriptive) -> Iterator[str]:
+    k = result.get("rows_per_step", 1)
+    for group in groups:
+        name, events = "The cohort" if query.by is None else f"Group {group.label}", group.fields["events"]
+        if not events:
+            yield f"{name} has no events, so its curve stays at {int(not query.competing)} and its band has no width."
+        elif k > 1 and events < 4 * k:
+            yield f"{name} has only {events} events, so its curve is coarse."
+        if group.fields["hides_events"]:
+            where = " at a site" if result["is_merged_by_site"] else ""
+            yield f"{name} has fewer than {k} censored rows{where}. To hide their number, its last events are hidden."
+        last = group.curves[0].steps[-1].time
+        if k == 1 and query.at and group.curves[0].at(query.at[-1]).value is None:
+            yield f"{name} was followed until {plain(last)}, so it has no estimate at later times."
+
+
+def _grid_warnings(result: Result, grid: tuple[float, ...], end: float) -> Iterator[str]:
+    if any(group.get("events_beyond_grid") for group in result["groups"]):
+        time = result["time"]
+        extend = option("--time-grid", (f"`{time}`" if "=" in time else time) + "=FROM:TO:STEP")
+        yield (
+            f"Some events are after the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
+            f"Extend it with `lepton study amend {extend}`."
+        )
+    if result.get("is_rounded") and bisect_right(grid, end) < COARSE_GRID_POINTS:
+        yield (
+            "The time grid is coarse. Medians are rounded up to it, and censored times to its nearest point, which "
+            "also affects the probabilities and the test. Refine it with `lepton study amend --time-grid`."
+        )

@@ -1,0 +1,118 @@
+"""Survival curves in exact studies and on local files: the result has each group's rows at every distinct time."""
+
+from typing import Any, Final
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.queries import distinct_values
+from node.analytics.queries.km import SurvivalProcedure, event_code
+from node.analytics.queries.near_ties import tie_starts
+from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Size, Steps
+from node.analytics.sums.state import OUTCOME_BYTES_MAX, Answered, encode_state
+
+CAUSES_MAX: Final = 8
+CELLS_MAX: Final = 8_000_000
+_ENVELOPE_BYTES_MAX: Final = 64 << 10
+_CENSORED: Final = ("0", "alive", "living", "none", "no", "no event", "event-free", "event free")
+
+
+class ExactKaplanMeierProcedure(SurvivalProcedure):
+    """Publishes the pooled times with their events and censorings, and the log-rank statistic."""
+
+    def __init__(self, analysis: Analysis) -> None:
+        super().__init__(analysis)
+        query = self._query
+        analysis.numeric(query.time)
+        if query.competing:
+            censored = _censored_code(self._statuses, query)
+            self._causes = [code for code in range(len(self._statuses)) if code != censored]
+            if query.event_level is not None and event_code(analysis, query) == censored:
+                raise AnalyticsError(f"Level {query.event_level} means censored. Choose another --event-level.")
+        else:
+            self._causes = [event_code(analysis, query)]
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        return (distinct_values.SIZE,)
+
+    @property
+    def sums_max(self) -> int:
+        return distinct_values.SUMS_MAX
+
+    def check_site(self, frame: Frame, *, own_cells: bool) -> None:
+        self._check_times(frame)
+        if np.isinf(frame.numbers[self._query.time]).any():
+            raise Blocked(Rule.DOMAIN, f"Column {self._query.time} has infinite times. Exclude them with --where.")
+
+    def steps(self) -> Steps[Result]:
+        query, groups, states = self._query, len(self._groups), 1 + len(self._causes)
+        yield from self.require_sites(self.groups_max, lambda frame: self._status_counts(frame).sum(1))
+        pooled = yield from distinct_values.pool_values(groups * states, self._labelled_times)
+        distinct = np.unique(pooled.values)
+        times = distinct[tie_starts(distinct)]
+        if times[0] < 0:
+            raise InconsistentSumsError
+        if groups * states * len(times) > CELLS_MAX:
+            raise self._too_many(len(times))
+        cells = np.zeros((groups * states, len(times)), np.int64)
+        np.add.at(cells, (pooled.groups, np.searchsorted(times, pooled.values, "right") - 1), pooled.rows)
+        cells = cells.reshape(groups, states, -1)
+        test = None if query.competing else log_rank(log_rank_scores(cells[:, 1], cells[:, 0]))
+        causes = [self._statuses[code] for code in self._causes]
+        result = {
+            "time": query.time,
+            "event": query.event,
+            "event_level": query.event_level if query.competing else causes[0],
+            "by": query.by,
+            "method": "exact",
+            "causes": causes,
+            "groups": [
+                {"level": level, **_publish(times, each)}
+                for level, each in zip(self._groups, cells, strict=True)
+                if each.any()
+            ],
+            "log_rank": test and {"chi_square": test[0], "df": test[1], "is_stratified": False},
+        }
+        if len(encode_state(Answered(result))) > OUTCOME_BYTES_MAX - _ENVELOPE_BYTES_MAX:
+            raise self._too_many(len(times))
+        return result
+
+    def _labelled_times(self, frame: Frame) -> tuple[Counts, Floats]:
+        """Each row's group and state as one number, and its time. State 0 is censoring."""
+        query, states = self._query, np.zeros(len(self._statuses), np.int64)
+        states[self._causes] = 1 + np.arange(len(self._causes))
+        groups = 0 if query.by is None else frame.codes[query.by].astype(np.int64)
+        return groups * (1 + len(self._causes)) + states[frame.codes[query.event]], frame.numbers[query.time]
+
+    def _too_many(self, times: int) -> AnalyticsError:
+        return AnalyticsError(
+            f"Column {self._query.time} has {times:,} distinct times, which are too many for one result. Round them "
+            "in a derived column, such as to whole days, or ask for one group at a time with --where."
+        )
+
+
+def _publish(times: Floats, cells: Counts) -> dict[str, Any]:
+    used = cells.any(axis=0)
+    return {"times": times[used].tolist(), "censored": cells[0, used].tolist(), "events": cells[1:, used].tolist()}
+
+
+def _censored_code(levels: tuple[str, ...], query: KaplanMeier) -> int:
+    """R takes the first level, which in alphabetical order may well be `death`."""
+    if not 2 <= len(levels) <= CAUSES_MAX + 1:
+        raise AnalyticsError(
+            f"With --competing, column {query.event} needs a level for censored rows, and 1 to {CAUSES_MAX} for the "
+            f"causes. It has {len(levels)}. Choose another column, or recode it in a derived column."
+        )
+    if query.censor_level is None:
+        found = [level for level in levels if level.lower() in _CENSORED or level.lower().startswith("cens")]
+        problem = "has no level that clearly means censored"
+    else:
+        found, problem = [level for level in levels if level == query.censor_level], "has no such level"
+    if len(found) != 1:
+        raise AnalyticsError(f"Column {query.event} {problem}. Name it with --censor-level: {', '.join(levels)}.")
+    return levels.index(found[0])

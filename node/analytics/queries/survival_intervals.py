@@ -1,0 +1,117 @@
+"""Divides follow-up into intervals with no events or at least k, at whose ends a guarded curve is published.
+
+No event is counted before its time, so the curve is right at those ends. The ends don't depend on what an analyst asks
+for: the probabilities at two chosen times could differ by one row.
+"""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import cycle
+from typing import Any, Final
+
+import numpy as np
+
+from node.analytics.queries.survival import Counts, Floats, at_risk, censor_beyond_grid, median_span, product_limit
+from node.analytics.queries.survival_steps import hide_few_censorings
+
+WITHHELD: Final = "withheld"
+_ROUND_TIMES_MAX: Final = 8
+_Z_95: Final = 1.959963984540054
+_EXP_TERMS: Final = 30
+
+
+def round_times(grid: Floats, rows: Counts, k: int) -> list[int]:
+    """The indices of a few round times, up to the first after the last time at which k of the `rows` are at risk."""
+    end = grid[min(max(np.count_nonzero(at_risk(rows, 0 * rows) >= k) - 1, 1), len(grid) - 1)]
+    unit, factors = float(np.diff(grid).min()), cycle((2, 2.5, 2))
+    while end >= _ROUND_TIMES_MAX * unit:
+        unit *= next(factors)
+    indices = np.searchsorted(grid, np.arange(int(end / unit + 1e-6) + 2) * unit * (1 - 1e-9))
+    return np.unique(np.minimum(indices, len(grid) - 1)).tolist()
+
+
+def publish_curve(grid: Floats, events: Counts, censored: Counts, rounded: Sequence[int], k: int) -> dict[str, Any]:
+    """A group's curve, from its pooled counts. Their last time stands for any beyond the grid."""
+    rows, kept = int(events.sum() + censored.sum()), int(hide_few_censorings(events, censored, k)[0].sum())
+    shortened, happened = censor_beyond_grid(events, censored), np.cumsum(events)[:-1]
+    risk, curves = at_risk(*shortened), _with_band(*shortened)
+    is_shown = (risk >= k) & ((happened < kept) | (kept == events.sum()))
+    last = max(int(np.count_nonzero(is_shown)) - 1, 0)
+    fixed = [*(at for at in rounded if at < last), last]
+    ends = set(_interval_ends(happened[is_shown], kept, fixed, k))
+    # Coarser than the effect of one row, from which the times of censorings could be worked out.
+    decimals = max(2, len(str(rows)) - 1)
+    steps, counted, left = [], 0, 0
+    for at in sorted({*ends, *fixed}):
+        step: dict[str, Any] = {"time": float(grid[at]), "events": 0, "censored": 0}
+        if at in ends:
+            step |= {name: round(float(curve[at]), decimals) for name, curve in curves.items()}
+            step = {name: None if np.isnan(value) else value for name, value in step.items()}
+            step["events"], counted = int(happened[at]) - counted, int(happened[at])
+        before = int(censored.sum() if censored[at:].sum() < k else censored[:at].sum())
+        if before - left >= k:
+            step["censored"], left = before - left, before
+        steps.append(step)
+    medians: list[float | str | None] = []
+    for name in ("survival", "ci_low", "ci_high"):
+        span = median_span(curves[name])
+        # Like any published quantile, it needs k rows on each side.
+        is_safe = span is not None and happened[span[0]] >= k and is_shown[span[1]]
+        medians.append(span and (float(grid[span[0]] + grid[span[1]]) / 2 if is_safe else WITHHELD))
+    return {
+        "rows": rows,
+        "events": kept,
+        "hides_events": kept < int(events.sum()),
+        "events_beyond_grid": kept - counted if len(grid) - 1 in ends else 0,
+        "decimals": decimals,
+        "medians": medians,
+        "steps": steps,
+    }
+
+
+def interval_limits(grid: Floats, events: Counts, censored: Counts, k: int) -> Counts:
+    """A site's events and censorings moved to the start of their intervals, and then both moved to the end."""
+    fixed = [len(grid) - 1, *(at for rows in (k, 1) for at in round_times(grid, events + censored, rows))]
+    limits = np.zeros((2, 2, len(events)), np.int64)
+    for status, each in enumerate(hide_few_censorings(events, censored, k)):
+        cumulative = np.cumsum(each)
+        ends = np.array([*_interval_ends(cumulative[:-1], int(cumulative[-1]), fixed, k), len(grid)])
+        sizes = np.diff(cumulative[ends], prepend=0)
+        limits[0, status, np.append(0, ends[:-1] + 1)] = limits[1, status, ends] = sizes
+    return limits
+
+
+def midpoints(earliest: Counts, latest: Counts) -> Counts:
+    """The counts with each row halfway between its earliest and its latest time."""
+    firsts, lasts = np.cumsum(earliest), np.cumsum(latest)
+    ranks = np.union1d(firsts, lasts)
+    middle = np.zeros_like(earliest)
+    np.add.at(middle, (np.searchsorted(firsts, ranks) + np.searchsorted(lasts, ranks)) // 2, np.diff(ranks, prepend=0))
+    return middle
+
+
+def _interval_ends(cumulative: Counts, total: int, fixed: Sequence[int], k: int) -> list[int]:
+    """Only a `fixed` time may end an empty interval. Others would show where the neighbouring rows are."""
+    counts, ends = [0, total], set()
+    for at in (*(at for at in fixed if at < len(cumulative)), *range(len(cumulative))):
+        count = int(cumulative[at])
+        above = bisect_left(counts, count)
+        if counts[above] == count:
+            ends |= {at} & set(fixed)
+        elif min(count - counts[above - 1], counts[above] - count) >= k:
+            counts.insert(above, count)
+            ends.add(at)
+    return sorted(ends)
+
+
+def _with_band(events: Counts, censored: Counts) -> dict[str, Floats]:
+    """The curve, with Greenwood's standard error and R's log band. Those are NaN where the curve is 0."""
+    risk, survival = at_risk(events, censored).astype(np.float64), product_limit(events, censored)
+    spread = np.sqrt(np.cumsum(events / np.maximum(risk * (risk - events), 1)))
+    spread[survival == 0] = np.nan
+    # np.exp differs between CPUs.
+    factor = np.ones_like(spread)
+    for term in range(_EXP_TERMS, 0, -1):
+        factor = 1 + factor * _Z_95 * spread / term
+    low, high = survival / factor, np.minimum(survival * factor, 1)
+    return {"survival": survival, "std_error": survival * spread, "ci_low": low, "ci_high": high}
