@@ -46,8 +46,8 @@ class Stats(Queries):
     """Federated statistics: see docs/statistics.md. A query waits for its result.
 
     `study` is an id or a prefix, and defaults to the only study that this member can query. `cohort` names one of its
-    cohorts, and defaults to the query's complete cases. In an exact study, `where` filters the rows. A query raises `QueryBlocked` if a disclosure rule stops it,
-    and `QueryFailed` if it ends for another reason.
+    cohorts, and defaults to the query's complete cases. In an exact study, `where` filters the rows. A query raises
+    `QueryBlocked` if a disclosure rule stops it, and `QueryFailed` if it ends for another reason.
 
     Example::
 

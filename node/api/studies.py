@@ -83,6 +83,7 @@ class Studies:
         owners: Sequence[str] = (),
         analysts: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        disclosure: str = "guarded",
     ) -> StudyDraft:
         """Draft a study without publishing it. Works without the daemon.
 
@@ -93,6 +94,7 @@ class Studies:
             owners: The members with data. Defaults to all.
             analysts: The members that may query. Defaults to the proposer.
             read_as: Overrides for parsing the table, like the `--read-as` option.
+            disclosure: `guarded` or `exact`. See docs/exact-studies.md.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.drafting import draft_plan
@@ -101,7 +103,9 @@ class Studies:
         from node.tables.read_as import parse_read_as
 
         async with find_data(self._session, table) as path:
-            draft = await run_in_thread(lambda: draft_plan(file_source(path), parse_read_as(read_as)))
+            draft = await run_in_thread(
+                lambda: draft_plan(file_source(path), parse_read_as(read_as), disclosure=disclosure)
+            )
         study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
         return StudyDraft(study_text(study, draft), draft.notes)
 
@@ -138,6 +142,7 @@ class Studies:
         trim_cohorts: bool | None = None,
         include: Sequence[str] = (),
         allow_without_me: bool = False,
+        accept_exact: bool = False,
         comment: str = "",
     ) -> Outcome:
         """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
@@ -162,6 +167,7 @@ class Studies:
             include: Columns that an earlier approval omitted, and that queries may now use.
             allow_without_me: Permanently allow the other owners to query the same tables without this member.
                 Comparing the results reveals its sums, which can be a single row's values. Needs protocol version 4.
+            accept_exact: Accept that the analysts could compute individual values. An exact study requires it.
             comment: A comment for this member's audit trail and its second approver.
 
         Raises:
@@ -187,6 +193,7 @@ class Studies:
             drop_undeclared=drop_undeclared,
             trim_cohorts=trim_cohorts,
             include=include,
+            accept_exact=accept_exact,
         ) as (review, submit):
             if review["problems"]:
                 raise DaemonRefused("\n".join(review["problems"]))
@@ -226,6 +233,7 @@ class Studies:
         time_grids: Sequence[str] = (),
         exposures: Sequence[str] = (),
         k: int | None = None,
+        disclosure: str | None = None,
     ) -> Outcome:
         """Propose a new version of a study, which replaces it once all owners have approved that.
 
@@ -247,6 +255,7 @@ class Studies:
             time_grids: New survival times, in the same form.
             exposures: Columns to permit in `offset(log(column))`.
             k: The smallest number of rows in a cell or cohort, at least 3.
+            disclosure: `guarded` or `exact`. Owners must accept a change to `exact`.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
@@ -263,7 +272,7 @@ class Studies:
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
         amend_plan = partial(amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
-        plan = await run_in_thread(partial(amend_plan, base.plan, k=k))
+        plan = await run_in_thread(partial(amend_plan, base.plan, k=k, disclosure=disclosure))
         notes: Sequence[str] = ()
         if data is not None:
             async with find_data(session, data) as path:

@@ -11,6 +11,7 @@ from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
+from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.common.units import counted
 from node.operator.actor import caller
@@ -38,6 +39,7 @@ RISKS = (
     "It can also send false counts to pass the rules on pooled rows.",
 )
 """The dashboard translates these."""
+WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."
 
 
 def query_text(fields: Mapping[str, Any] | None) -> str:
@@ -73,7 +75,7 @@ def state_text(state: str, reason: str) -> str:
 def term_rows(study: Study) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values."""
     plan = study["plan"] or {}
-    cells = "at each site" if plan.get("per_site_rules") else "on the sum"
+    cells = "at each site" if plan.get("per_site_rules") and not _is_exact(study) else "on the sum"
     rows = [
         ("id", study["id"]),
         ("purpose", study["purpose"]),
@@ -88,6 +90,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
         ("expires", iso(study["expires_ms"])),
+        ("disclosure", "exact: the analysts could compute individual values" if _is_exact(study) else ""),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan else ""),
     ]
     return [(label, text) for label, text in rows if text]
@@ -100,11 +103,13 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     lines = [
         f"Your daemon will answer up to {count} queries from {', '.join(study['analysts'])} without asking. "
         f"To end that, {end}",
-        *RISKS,
+        *(EXACT_RISKS if _is_exact(study) else RISKS),
     ]
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
-    if len(study["owners"]) > 1:
+    if len(study["owners"]) > 1 and _is_exact(study):
+        lines.append(WITHOUT_EXACT)
+    elif len(study["owners"]) > 1:
         lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN)
     return lines
 
@@ -116,6 +121,10 @@ def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
     labels += tuple(label for label, _ in about_rows(old.get("about", {}) | new.get("about", {})))
     texts = ((label, before.get(label, "none"), after.get(label, "none")) for label in labels)
     return [(label, f"{text} (was: {earlier})") for label, earlier, text in texts if earlier != text]
+
+
+def _is_exact(study: Study) -> bool:
+    return (study["plan"] or {}).get("disclosure") == "exact"
 
 
 def _owner(study: Study, org: str) -> str:

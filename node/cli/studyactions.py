@@ -26,6 +26,7 @@ AllowWithoutMe = Annotated[
         "your sums, which can be a single row's values. By default, they may not.",
     ),
 ]
+DISCLOSURE_HELP = "guarded, or exact for R's results on the pooled rows, if the owners trust the analysts."
 WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
 
 
@@ -43,6 +44,7 @@ def new(
     name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
     owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
     analyst: Annotated[list[str] | None, _repeated("MEMBER", "A member that may query. Default: the proposer.")] = None,
+    disclosure: Annotated[str, typer.Option(metavar="LEVEL", help=DISCLOSURE_HELP)] = "guarded",
     read_as: ReadAs = None,
     force: Force = False,
 ) -> None:
@@ -56,7 +58,7 @@ def new(
     draft = call_member(
         context.obj,
         lambda member: member.studies.draft(
-            table, name=name, owners=owner or (), analysts=analyst or (), read_as=read_as or ()
+            table, name=name, owners=owner or (), analysts=analyst or (), read_as=read_as or (), disclosure=disclosure
         ),
     )
     write_out(out, draft.text)
@@ -86,9 +88,10 @@ def propose(
         return outcome, await member.studies.get(outcome.id)
 
     outcome, study = call_member(context.obj, submit, yes=yes, json=json)
+    accept = " --accept-exact" if (study["plan"] or {}).get("disclosure") == "exact" else ""
     done = (
         f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now run:\n"
-        f"lepton study approve {outcome.id[:8]} --data FILE"
+        f"lepton study approve {outcome.id[:8]} --data FILE{accept}"
     )
     report(outcome, as_json=json, done=done)
 
@@ -135,6 +138,13 @@ def approve(
     ] = None,
     read_as: ReadAs = None,
     allow_without_me: AllowWithoutMe = False,
+    accept_exact: Annotated[
+        bool,
+        typer.Option(
+            "--accept-exact",
+            help="Accept that the analysts could compute individual values. An exact study needs it, even with --yes.",
+        ),
+    ] = False,
     comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
@@ -166,6 +176,7 @@ def approve(
         "trim_cohorts": trim_cohorts,
         "include": include or (),
         "allow_without_me": allow_without_me,
+        "accept_exact": accept_exact,
         "comment": comment,
     }
 
@@ -204,8 +215,10 @@ def amend(
     k: Annotated[
         int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
     ] = None,
+    disclosure: Annotated[str | None, typer.Option(metavar="LEVEL", help=DISCLOSURE_HELP)] = None,
     without: Annotated[
-        list[str] | None, _repeated("MEMBER", "Leave out a data owner that has withdrawn and consents.")
+        list[str] | None,
+        _repeated("MEMBER", "Leave out a data owner that has withdrawn. A guarded study needs its consent."),
     ] = None,
     read_as: ReadAs = None,
     yes: Yes = False,
@@ -240,12 +253,14 @@ def amend(
             time_grids=time_grid or (),
             exposures=exposure or (),
             k=k,
+            disclosure=disclosure,
         ),
         yes=yes,
         json=json,
         done=lambda outcome: (
             f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has not "
             f"approved an earlier version:\nlepton study approve {outcome.id[:8]}"
+            + (" --accept-exact" if disclosure == "exact" else "")
         ),
     )
 
@@ -273,15 +288,19 @@ def withdraw(
 
     This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
     queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
-    approved. The other versions that you approved end too, unless you withdraw your own pending amendment. To reject
-    only another member's amendment, use `lepton study refuse`.
+    approved. In an exact study, they always can. The other versions that you approved end too, unless you withdraw
+    your own pending amendment. To reject only another member's amendment, use `lepton study refuse`.
 
     Example: lepton study withdraw 5be1
     """
     # Imported lazily: it builds the models of all queries.
     from node.api.study_text import WITHOUT_ALLOWED, WITHOUT_DENIED
 
-    choice = WITHOUT_ALLOWED if allow_without_me else f"{WITHOUT_DENIED} If you allowed that earlier, it stays allowed."
+    choice = (
+        WITHOUT_ALLOWED
+        if allow_without_me
+        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact, it stays allowed."
+    )
     publish(
         context.obj,
         lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),

@@ -1,4 +1,4 @@
-"""What a job's participants learn about each other, in the sentences that the approval prompt and tree cards share.
+"""What the participants of a job or a study learn, in the sentences that approval prompts and tree cards share.
 
 Model cards of format 3 are verified against this wording. To change a sentence after a release, leave the old one here
 for that format.
@@ -39,4 +39,10 @@ LEARN_TREE_WEIGHT: Final = "Your column {weight} weights the rows, so the histog
 TREES_SMALL_GROUPS: Final = (
     "Not protected. FedAvg jobs leave out labels and values that fewer than {rows} of your rows have, but histograms "
     "count every row."
+)
+EXACT_RISKS: Final = (
+    "This study is exact: its analysts could compute individual values from its results, also by comparing them with "
+    "those of other studies of the same table. Approve only analysts that you would trust with the rows.",
+    "Rank tests and survival curves show the pooled values to the data owners' daemons, and a curve prints every event "
+    "time. Daemons also see the small counts that a result hides.",
 )

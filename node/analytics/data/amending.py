@@ -49,10 +49,13 @@ def amend(
     time_grids: Sequence[str] = (),
     exposures: Sequence[str] = (),
     k: int | None = None,
+    disclosure: str | None = None,
 ) -> Plan:
     """Apply the options of `lepton study amend`, as they were typed."""
     if k is not None:
         plan = parse_plan(plan.model_dump() | {"k": k})
+    if disclosure is not None:
+        plan = parse_plan(plan.model_dump() | {"disclosure": disclosure})
     for name in numeric:
         plan = as_numeric(plan, name)
     for name, values in by_column("--level", "LEVEL", levels).items():
@@ -132,7 +135,7 @@ def fit_to_data(
 ) -> tuple[Plan, tuple[str, ...]]:
     """Add the levels and refine the resolutions that a site's rows need. Also returns notes for its owner.
 
-    A level with fewer than k rows is not added, because the plan is public.
+    A guarded study gets no level with fewer than k rows, because the plan is public.
     """
     readers = read_columns(source, plan, choices, read_as)[1]
     suspected = suspected_codes(readers, choices, read_as)
@@ -169,13 +172,15 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
         f"{name}: did not add {text!r}; if it means missing, approve with {option('--missing', name, text)}"
         for text in codes
     ]
-    if are_counts(reader.column, counts, plan.k):
+    if are_counts(reader.column, counts, plan.level_rows_min):
         notes.append(f"{name}: numeric now, because it has numbers here that are not among its levels")
         return as_numeric(plan, name)
-    common = [level for level, rows in counts.items() if rows >= plan.k and is_name(level)]
+    common = [level for level, rows in counts.items() if rows >= plan.level_rows_min and is_name(level)]
     if common:
         plan = with_levels(plan, name, common)
         notes.append(f"{name}: added {listed(common)}")
+        if few := [level for level in common if counts[level] < plan.k]:
+            notes.append(f"{name}: {describe_rare(few, plan.k)}")
         if (reference := plan.categorical(name).levels[0]) != reader.column.levels[0]:
             notes.append(f"{name}: the reference level is now {reference!r}")
     if rare := [level for level in counts if level not in common]:
@@ -184,6 +189,13 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
             f"{option('--level', name, rare[0])}, or approve with {option('--drop-undeclared', name)}"
         )
     return plan
+
+
+def describe_rare(levels: Sequence[str], k: int) -> str:
+    """The note on rare levels that an exact study lists."""
+    return (
+        f"fewer than {k} rows here have {listed(levels)}. All members can read the plan, so list only standard levels"
+    )
 
 
 def _changed(plan: Plan, name: str, **fields: Any) -> Plan:

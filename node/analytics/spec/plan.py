@@ -180,6 +180,11 @@ class Plan(Strict):
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
     """If two differ by fewer than k of a site's rows, that site trims the later one, or vetoes it."""
 
+    @property
+    def level_rows_min(self) -> int:
+        """The rows that a site must have of a level for Lepton to add it to the plan, which is public."""
+        return self.k if self.disclosure == "guarded" else 1
+
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:
             raise AnalyticsError(f"`{SITE}` stands for the data owners, and cannot be used here: choose a column")

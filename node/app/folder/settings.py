@@ -168,6 +168,9 @@ class Egress(_Strict):
     allow_trees: Annotated[bool, Field(strict=True)] | None = None
     """Whether jobs may train boosted trees, whose histograms reveal more than averaged updates. By default they may,
     unless `k_min` is above 1."""
+    allow_exact: Annotated[bool, Field(strict=True)] | None = None
+    """Whether studies may be exact, which lets their analysts compute individual values. By default they may, unless
+    `k_min` is above 1. See docs/exact-studies.md."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

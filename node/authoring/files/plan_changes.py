@@ -26,7 +26,7 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
     rows = [
         (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
-        for name in ("k", "per_site_rules")
+        for name in ("disclosure", "k", "per_site_rules")
         if getattr(old, name) != getattr(new, name)
     ]
     for what, before, after in (

@@ -53,6 +53,7 @@ analysts = {analysts}  # the members that may query
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
 expires = {expires}  # the last day, in UTC
+disclosure = {disclosure}  # "guarded", or "exact" for R's results if the owners trust the analysts with the rows
 k = {k}  # the smallest cell or cohort, in rows
 per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too
 
@@ -70,6 +71,10 @@ _COHORTS = """\
 # A query uses one cohort: by default, the one that is complete in its columns and excludes the fewest others.
 # If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:
 #   older_women = { where = ["age >= 65", "sex == 'Female'"], complete = ["weight"] }
+[cohorts]"""
+_EXACT_COHORTS = """\
+# A query uses its own complete cases, and may have --where. To name a subgroup for --cohort, add a line such as:
+#   older_women = { where = ["age >= 65", "sex == 'Female'"] }
 [cohorts]"""
 
 
@@ -182,7 +187,9 @@ def read_study_file(path: Path) -> StudyFile:
 
 def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     """The commented file. `read_study_file` returns the same study for it."""
-    values = study.model_dump(exclude={"plan", "about"}) | study.plan.model_dump(include={"k", "per_site_rules"})
+    values = study.model_dump(exclude={"plan", "about"}) | study.plan.model_dump(
+        include={"disclosure", "k", "per_site_rules"}
+    )
     blocks = [_TERMS.format_map({key: _value(value) for key, value in values.items()})]
     for name, column in study.plan.columns.items():
         comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
@@ -194,7 +201,8 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     cohorts = [f"{_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
     about = [f"{key} = {quoted(text)}" for key, text in study.about.model_dump(exclude_defaults=True).items()]
     blocks.append("\n".join(["[about]", *about]) if about else _ABOUT)
-    return "\n\n".join([*blocks, "\n".join([_COHORTS, *cohorts])]) + "\n"
+    heading = _COHORTS if study.plan.disclosure == "guarded" else _EXACT_COHORTS
+    return "\n\n".join([*blocks, "\n".join([heading, *cohorts])]) + "\n"
 
 
 def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:

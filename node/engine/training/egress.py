@@ -54,6 +54,8 @@ class EgressPolicy:
     """The smallest allowed k of a study."""
     allow_trees: bool | None = None
     """Whether jobs may sum histograms, whose cells may have one row. By default they may, unless `k_min` is set."""
+    allow_exact: bool | None = None
+    """Whether studies may be exact. By default they may, unless `k_min` is set."""
     unit: str | None = None
     """Each job must be differentially private for the persons that this column identifies."""
 
@@ -100,12 +102,19 @@ class EgressPolicy:
             elif job.privacy_unit != self.unit:
                 yield f"egress.unit is {self.unit}, but the job's ε is per {describe_unit(job.privacy_unit)}"
 
-    def study_violations(self, k: int, sites: int, values: int = 0) -> list[str]:
+    def study_violations(self, k: int, sites: int, values: int = 0, *, is_exact: bool = False) -> list[str]:
         """Describe each requirement that a study with this many data owners, or a query with sums of `values`, fails.
 
         `norm_max` is in a model's units, and a plan lists all levels, so two of the settings don't concern studies.
         """
         violations = []
+        if is_exact and self.allow_exact is False:
+            violations.append("egress.allow_exact is false, but the study is exact")
+        if is_exact and self.allow_exact is None and self.k_min > 1:
+            violations.append(
+                f"egress.k_min is {self.k_min}, but the analysts of an exact study could compute individual values "
+                "(to accept that, set egress.allow_exact = true)"
+            )
         if k < self.k_min:
             violations.append(f"egress.k_min is {self.k_min}, but the study has k = {k}")
         if self.values_max is not None and values > self.values_max:

@@ -1,6 +1,6 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import takewhile
 from typing import Any
@@ -20,6 +20,9 @@ from node.ledger.contracts.studies import StudyView
 
 _CODES = ("missing", "real")
 _DROPS = ("drop_incomplete", "drop_undeclared")
+
+Records = Mapping[Digest, tuple[Plan, Choices]]
+"""The plan and this member's choices in each version."""
 
 
 def approved_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
@@ -101,6 +104,12 @@ def carried_choices(earlier: Sequence[tuple[Plan, Choices]], plan: Plan) -> Choi
     return Choices.model_validate(fields | {"trim_cohorts": earlier[0][1].trim_cohorts if earlier else None})
 
 
+def carries_acceptance(standing: Sequence[StudyView], accepted: Sequence[StudyView], records: Records) -> bool:
+    """Whether the member's last approval accepted exact results, and it has not withdrawn from that version since."""
+    is_last = bool(standing and accepted) and standing[0].id == accepted[0].id and standing[0].id in records
+    return is_last and records[standing[0].id][1].accept_exact
+
+
 def unrecorded_versions(versions: Sequence[StudyView], recorded: Collection[Digest], plan: Plan) -> Iterator[StudyView]:
     """The versions, given newest first, whose record is lost although no later one has replaced its choices."""
     undecided = set(plan.columns)
@@ -145,7 +154,8 @@ def lost_drops(choices: Choices, plan: Plan) -> list[str]:
 def merged(earlier: Choices, added: Choices) -> Choices:
     """Both sets of choices."""
     fields: dict[str, Any] = {
-        "trim_cohorts": earlier.trim_cohorts if added.trim_cohorts is None else added.trim_cohorts
+        "trim_cohorts": earlier.trim_cohorts if added.trim_cohorts is None else added.trim_cohorts,
+        "accept_exact": earlier.accept_exact or added.accept_exact,
     }
     for field in _CODES:
         old, new = getattr(earlier, field), getattr(added, field)
@@ -173,6 +183,7 @@ def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
         *(option(_flag(field), name, code) for field, name, code in codes),
         *(option("--read-as", hint) for hint in read_as),
         *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
+        *(["--accept-exact"] if choices.accept_exact else []),
     ]
 
 

@@ -20,6 +20,7 @@ from node.app.daemon.studies.amendments import (
     as_options,
     baseline,
     carried_choices,
+    carries_acceptance,
     later_approval,
     lost_drops,
     merged,
@@ -48,6 +49,7 @@ from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.errors import describe_errors
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
+from node.common.disclosures import EXACT_RISKS
 from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
@@ -65,6 +67,7 @@ _RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
 _VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
 _COLUMNS = TypeAdapter(tuple[str, ...])
 _CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
+_NOT_ACCEPTED = f"{' '.join(EXACT_RISKS)} To accept that, pass --accept-exact"
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +185,8 @@ class StudyApprovals:
         records = await asyncio.to_thread(self._choices_of, approved)
         earlier = [records[version.id] for version in versions if version.id in records]
         accepted = accepted_versions(self._state, self._org, study)
-        carried = carried_choices(earlier, plan)
+        acceptance = Choices(accept_exact=carries_acceptance(versions, accepted, records))
+        carried = merged(carried_choices(earlier, plan), acceptance)
         # An approval that was taken back can add to the omitted columns, but its --include no longer counts.
         histories = [[records[one.id] for one in each if one.id in records] for each in (approved, accepted)]
         for history in histories:
@@ -212,7 +216,9 @@ class StudyApprovals:
         # A plan may have two spellings of one column of the table.
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
-        choices = chosen.choices.model_copy(update={"omit": omit})
+        # An acceptance that a guarded version stored would carry over to an exact one.
+        accepts = chosen.choices.accept_exact and plan.disclosure == "exact"
+        choices = chosen.choices.model_copy(update={"omit": omit, "accept_exact": accepts})
         before, now = [*as_options(carried, hints), *lost], as_options(choices, chosen.read_as)
         notes = [
             f"{label}: {' '.join(texts)}"
@@ -323,12 +329,16 @@ class StudyApprovals:
         why = self._data.why_not(study) or (refusal and refusal.reason)
         if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
+        is_exact = plan_of(study).disclosure == "exact"
+        unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
         try:
             loaded, history = await self._data.review(study, path, stored)
         except AnalyticsError as error:
-            return review | {"problems": [str(error)]}, stored
+            return review | {"problems": [str(error), *unaccepted]}, stored
         problems, warnings = await self._check_versions(study, chosen, path, stored)
-        warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
+        warnings += self._data.consent.exact_warnings(study, (chosen.name, sha256))
+        if not is_exact:
+            warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
         # A long list of changes must not hide the warnings.
         notes = (*chosen.notes, *loaded.notes, *warnings, *self._change_notes(study))
         review |= {
@@ -336,7 +346,7 @@ class StudyApprovals:
             "incomplete": sorted(loaded.incomplete),
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "notes": list(notes),
-            "problems": [*loaded.problems, *problems],
+            "problems": [*loaded.problems, *problems, *unaccepted],
         }
         return review, replace(stored, notes=notes)
 
@@ -357,6 +367,8 @@ class StudyApprovals:
                 continue
             if retired_by(self._folder.vault, other.root):
                 warnings.append(EXPOSURE)
+                continue
+            if plan_of(study).disclosure == "exact":
                 continue
             try:
                 # The study's own id is taken by the chosen version.

@@ -26,6 +26,7 @@ from node.core.averaging.sum import Int32s
 from node.engine.training.algorithms.statistics import computation_of, plan_of
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.validation import HeldOutScores
+from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
@@ -82,10 +83,13 @@ class StudyData:
     def why_not(self, study: StudyView, values: int = 0) -> str | None:
         """Why this member's policy or the ledger forbids using the rows now. The reason may be published."""
         try:
-            k = plan_of(study).k
+            plan = plan_of(study)
         except AnalyticsError as error:
             return str(error)
-        if violations := self._egress.study_violations(k, len(study.terms.owners), values):
+        if why := plan.why_too_new(protocol.in_force(self._state)):
+            return why
+        sites, is_exact = len(study.terms.owners), plan.disclosure == "exact"
+        if violations := self._egress.study_violations(plan.k, sites, values, is_exact=is_exact):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
         if self.is_paused(study):
             return PAUSED

@@ -12,6 +12,7 @@ from node.app.folder.data_import import without_fingerprint
 from node.app.folder.study_records import StudyRecords
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.engine.training.algorithms.statistics import plan_of
 from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
@@ -58,6 +59,21 @@ class OwnerConsent:
             "tables there, comparing results reveals your sums, even those of a single row. Approving accepts that"
         )
         return [warning] if earlier else []
+
+    def exact_warnings(self, study: StudyView, table: Table) -> list[str]:
+        """Name the studies of this table at the other level of disclosure, whose results an analyst could compare."""
+        level = plan_of(study).disclosure
+        others = [
+            other.id.hex()[:8]
+            for other in self._others(study)
+            if (other.asked or self._is_rival(other, study)) and plan_of(other).disclosure != level
+            if self._uses(other, table)
+        ]
+        warning = (
+            f"WARNING: this table is also in {'guarded' if level == 'exact' else 'exact'} studies "
+            f"({', '.join(others)}). The rules of a guarded study don't protect it from anyone who gets exact results"
+        )
+        return [warning] if others else []
 
     def _why_not(self, study: StudyView, table: Table | None, others: list[StudyView]) -> str | None:
         for other in others:

@@ -97,7 +97,8 @@ class Resumptions:
 
     def _require_possible(self, study: StudyView, options: StudyOptions, name: str) -> None:
         id_, defaults = study.id.hex()[:8], NO_CHOICES.model_dump(mode="json")
-        has_choices = any(value != defaults.get(option) for option, value in options.choices.items())
+        given = {option: value for option, value in options.choices.items() if option != "accept_exact"}
+        has_choices = any(value != defaults.get(option) for option, value in given.items())
         if options.data or options.read_as or has_choices or options.data_set not in ("", f"{self.org}/{name}"):
             raise OperatorRefusal(
                 f"the study is paused, and resumes with its earlier options on the new version of {name}: run lepton "

@@ -14,11 +14,15 @@ from node.ledger.contracts.studies.store import (
     approvals,
     consents,
     consents_key,
+    exact_owners,
+    exact_owners_key,
+    is_exact,
     plan_key,
     study_key,
 )
 from node.ledger.contracts.studies.types import (
     COLUMN_CHARACTERS_MAX,
+    CONSENT_SINCE,
     INCOMPLETE_MAX,
     AllowWithout,
     Approval,
@@ -97,6 +101,8 @@ def approve(context: Context, call: Approve) -> None:
         record = replace(record, state=StudyState.ACTIVE)
         _emit(context, "active", call.study, record.terms.name)
         _supersede(context, call.study, record.terms)
+        if context.protocol >= CONSENT_SINCE and is_exact(context.get(plan_key(call.study)) or b""):
+            _record_exact_owners(context, call.study, record.terms)
     context.store(study_key(call.study), record)
 
 
@@ -110,6 +116,15 @@ def _supersede(context: Context, successor: Digest, terms: StudyTerms) -> None:
             _end(context, id_, superseded, f"amended by study {successor.hex()[:8]}")
         elif record.successor is None:
             context.store(study_key(id_), replace(record, successor=successor))
+
+
+def _record_exact_owners(context: Context, id_: Digest, terms: StudyTerms) -> None:
+    """They may be left out after the queries of this version and earlier ones, but not after a later guarded one's."""
+    versions = [id_, *ancestors(context, terms)]
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(versions))
+    for version in versions:
+        owners = sorted({*exact_owners(context, version), *terms.owners})
+        context.store(exact_owners_key(version), Consents(tuple(owners)))
 
 
 def refuse(context: Context, call: Refuse) -> None:

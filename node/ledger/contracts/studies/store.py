@@ -11,6 +11,8 @@ from node.ledger.contracts.studies.types import Approval, Consents, Study, Study
 
 CONTRACT = "studies"
 _CHANGING = f"{CONTRACT}/study/".encode()
+_EXACT = b'{"disclosure":"exact",'
+"""How the plan of an exact study begins. Daemons approve only a plan's one canonical encoding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +43,7 @@ class StudyView:
     origin: Digest
     """The study's first version, which all its amendments share."""
     allow_without: tuple[OrgId, ...]
-    """The members that let the others query their tables without them."""
+    """The members that let the others query their tables without them. The owners of an exact study all do."""
     about: About | None = None
 
     @property
@@ -68,10 +70,11 @@ def study(view: View, id_: Digest) -> StudyView | None:
     owners = record.terms.owners
     versions = ancestors(view, record.terms)
     queried = {earlier.terms.owners for earlier in versions.values() if earlier.asked}
-    origin = [id_, *versions][-1]
+    origin, plan = [id_, *versions][-1], view.get(plan_key(id_)) or b""
+    allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if is_exact(plan) else ())}
     return StudyView(
         id=id_,
-        terms=replace(record.terms, plan=view.get(plan_key(id_)) or b""),
+        terms=replace(record.terms, plan=plan),
         proposer=record.proposer,
         proposed=record.height,
         proposed_ms=record.time_ms,
@@ -84,7 +87,7 @@ def study(view: View, id_: Digest) -> StudyView | None:
         former_owners=tuple(sorted({org for earlier in queried for org in earlier}.difference(owners))),
         owners_changed=bool(queried - {owners}),
         origin=origin,
-        allow_without=consents(view, origin),
+        allow_without=tuple(sorted(allow_without)),
         about=view.load(About, about_key(id_)),
     )
 
@@ -136,6 +139,22 @@ def consents(view: View, origin: Digest) -> tuple[OrgId, ...]:
     """The members that allow queries without them, given a study's first version."""
     record = view.load(Consents, consents_key(origin))
     return () if record is None else record.orgs
+
+
+def is_exact(plan: bytes) -> bool:
+    """Whether approving a plan accepts that the analysts could compute individual values."""
+    return plan.startswith(_EXACT)
+
+
+def exact_owners(view: View, id_: Digest) -> tuple[OrgId, ...]:
+    """The owners of the exact versions that took effect, among this version and its later ones."""
+    record = view.load(Consents, exact_owners_key(id_))
+    return () if record is None else record.orgs
+
+
+def exact_owners_key(id_: Digest) -> str:
+    """The key of a version's `exact_owners`."""
+    return f"exact-owners/{id_.hex()}"
 
 
 def consents_key(origin: Digest) -> str:

@@ -110,7 +110,7 @@ class AllowWithout:
 
 @dataclass(frozen=True, slots=True)
 class Consents:
-    """The members that have called `allow-without` for any version of a study."""
+    """The members that have called `allow-without` for any version of a study, or have accepted exact results."""
 
     orgs: tuple[OrgId, ...]
     """Sorted."""

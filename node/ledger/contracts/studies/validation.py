@@ -6,7 +6,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, TERM_MS_MAX
 from node.ledger.contracts.contract import Refusal, View, is_text
-from node.ledger.contracts.studies.store import ancestors, approvals, consents, study_key
+from node.ledger.contracts.studies.store import ancestors, approvals, consents, exact_owners, study_key
 from node.ledger.contracts.studies.types import (
     AMENDMENTS_MAX,
     ANALYSTS_MAX,
@@ -100,7 +100,8 @@ def why_not_amended(view: View, terms: StudyTerms, org: OrgId, members: Collecti
     if view.protocol >= CONSENT_SINCE:
         covered = {*terms.owners, *consents(view, [*earlier][-1])}
         for id_, record in earlier.items():
-            if record.asked and (exposed := [owner for owner in record.terms.owners if owner not in covered]):
+            omitted = [owner for owner in record.terms.owners if owner not in covered]
+            if record.asked and (exposed := [owner for owner in omitted if owner not in exact_owners(view, id_)]):
                 return Refusal("no-consent", consent_needed(id_, exposed, view.protocol))
     return None
 
