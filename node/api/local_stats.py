@@ -13,6 +13,7 @@ from node.analytics.data.drafting import local_plan
 from node.analytics.data.reading import describe_suspected, read_rows, with_missing_codes
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, Cohort, Plan
@@ -85,11 +86,12 @@ class LocalStats(Queries):
         choices = self._choices
         if declared is None:
             # A flaw in a column that the query doesn't read must not stop it.
+            used = (*query.columns, *(name for text in query.where for name in parse_condition(text).columns))
             missing, real = (
-                {name: own for name, own in pairs.items() if plan.column(name) and name in query.columns}
+                {name: own for name, own in pairs.items() if plan.column(name) and name in used}
                 for pairs in (choices.missing, choices.real)
             )
-            plan, choices = only_columns(plan, query.columns), Choices(missing=missing, real=real)
+            plan, choices = only_columns(plan, used), Choices(missing=missing, real=real)
         rows = read_rows(source, plan, choices, self._read_as)
         if isinstance(query, Glm) and query.family == "poisson":
             # The report can warn about codes only if the plan has them as levels.

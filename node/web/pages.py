@@ -23,10 +23,11 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from node.api import Member
 from node.api.audit_wording import display_text
-from node.api.study_text import RISKS, WITHOUT_FORBIDDEN, query_text
+from node.api.study_text import RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, query_text
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
+from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
@@ -91,6 +92,7 @@ class Pages:
             auto_reload=False,
         )
         self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
+        self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere)
         self._templates.filters.update(
             utc=_utc,

@@ -1,6 +1,7 @@
 """Drafts a plan from one site's rows.
 
-The plan goes on the ledger, so neither it nor its comments have a level with fewer than k rows, a minimum or a maximum.
+The plan goes on the ledger, so neither it nor its comments have a minimum or a maximum.
+Only an exact study lists levels with fewer than k rows.
 """
 
 import json
@@ -16,8 +17,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.amending import cohort_name
+from node.analytics.data.amending import cohort_name, describe_rare
 from node.analytics.data.choices import option
+from node.analytics.data.exact_columns import has_codes, widen
 from node.analytics.data.grids import cut_points, time_grid
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
@@ -136,8 +138,12 @@ class _Column:
     """See `Rows.nonresponses`."""
 
 
-def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
+def draft_plan(
+    source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT, *, disclosure: str = "guarded"
+) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
+    if parse_plan({"disclosure": disclosure, "columns": {}, "cohorts": {ALL: {}}}).disclosure == "exact":
+        return _exact_draft(source, read_as, k)
     rows, table, entries = _read(source, read_as, lambda column: _shared(column, k, read_as.real_in(column.info.name)))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
@@ -148,6 +154,30 @@ def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DE
     return _draft(
         source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(person_column_in(table), k))
     )
+
+
+def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
+    rows, table, entries = _read(source, read_as, lambda column: _exact(column, k, read_as.real_in(column.info.name)))
+    person = person_column_in(table)
+    if person and is_name(person.name) and not len(parse_numbers(widened(table[person.name].combine_chunks()))[1]):
+        entries[person.name] = _Entry(NumericColumn(), f"it identifies persons, for cluster({person.name}) in models")
+    draft = _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k)))
+    return replace(draft, plan=draft.plan.model_copy(update={"disclosure": "exact"}))
+
+
+def _exact(summary: _Column, k: int, real: Collection[float]) -> _Entry:
+    entry, complete = _shared(summary, k, real), _shared(summary, 1, real)
+    if isinstance(column := complete.column, CategoricalColumn):
+        if len(column.levels) == 1:
+            return _Entry(None, "it has one value here; to use it, declare the levels of all sites")
+        # Values that hardly repeat are free text or measurements.
+        is_factor = len(column.levels) <= min(SHARED_LEVELS_MAX, summary.counts.total() // 3)
+        if is_factor and (has_codes(column) or not isinstance(entry.column, NumericColumn)):
+            rare = [level for level in column.levels if 0 < summary.counts[level] < k]
+            is_telling = rare and not has_codes(column) and not _pair(column.levels)
+            entry = replace(complete, notes=[*complete.notes, *([describe_rare(rare, k)] if is_telling else [])])
+    is_event = bool(_EVENT_WORDS & set(name_words(summary.info.name)))
+    return entry if entry.column is None else replace(entry, column=widen(entry.column, is_event=is_event))
 
 
 def local_plan(

@@ -1,17 +1,21 @@
 """A contingency table of two categorical columns."""
 
-from node.analytics.errors import AnalyticsError, Blocked, Rule
+import numpy as np
+
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.queries.independence import chi_square, fisher
 from node.analytics.queries.rules import cell_counts, check_merging
+from node.analytics.queries.suppression import choose_hidden
 from node.analytics.queries.tables import SUMS_MAX, TableSpec, sum_tables, table_sizes, unit_name
 from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts
 
 
 class CrosstabProcedure(Procedure):
-    """Counts the cells. Empty levels are dropped, and small cells are merged or hidden."""
+    """Counts the cells. Empty levels are dropped, and small cells are hidden or, if guarded, merged."""
 
     def __init__(self, analysis: Analysis) -> None:
         super().__init__(analysis)
@@ -43,6 +47,29 @@ class CrosstabProcedure(Procedure):
         check_merging(self.analysis, [self._spec.count(frame)])
 
     def steps(self) -> Steps[Result]:
+        return self._guarded() if self.analysis.is_guarded else self._exact()
+
+    def _exact(self) -> Steps[Result]:
+        (row, column), spec = self._factors, self._spec
+        yield from self.require_sites(spec.rows * spec.columns, spec.count)
+        table = (yield from counts(spec.rows * spec.columns, spec.count)).reshape(spec.rows, spec.columns)
+        rows, columns = np.flatnonzero(table.any(axis=1)), np.flatnonzero(table.any(axis=0))
+        if not (cells := table[np.ix_(rows, columns)]).size:
+            raise InconsistentSumsError
+        hidden, hidden_rows, hidden_columns = choose_hidden(cells, self.analysis.k)
+        result = {
+            "row": row,
+            "column": column,
+            "row_levels": [self.analysis.levels(row)[at] for at in rows],
+            "column_levels": [self.analysis.levels(column)[at] for at in columns],
+            "counts": np.where(hidden, None, cells).tolist(),
+            "row_totals": np.where(hidden_rows, None, cells.sum(axis=1)).tolist(),
+            "column_totals": np.where(hidden_columns, None, cells.sum(axis=0)).tolist(),
+            "merged": False,
+        }
+        return result | {"chi_square": chi_square(cells), "fisher": fisher(cells)} if hidden.any() else result
+
+    def _guarded(self) -> Steps[Result]:
         row, column = self._factors
         (table,) = yield from sum_tables(self, [self._spec])
         if table is None:

@@ -4,7 +4,7 @@ import numpy as np
 
 from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, InconsistentSumsError
-from node.analytics.queries.rules import check_merging
+from node.analytics.queries.rules import check_merging, is_small
 from node.analytics.queries.suppression import (
     Counts,
     Flags,
@@ -26,6 +26,7 @@ class HistogramProcedure(Procedure):
     """Merges small groups, and small bins with their neighbours.
 
     All groups get the same bins. Otherwise the overall histogram minus one group's would show another's small bins.
+    An exact study merges nothing, and hides the small counts.
     """
 
     def __init__(self, analysis: Analysis) -> None:
@@ -57,6 +58,23 @@ class HistogramProcedure(Procedure):
         check_merging(self.analysis, [self._count(frame)])
 
     def steps(self) -> Steps[Result]:
+        return self._guarded() if self.analysis.is_guarded else self._exact()
+
+    def _exact(self) -> Steps[Result]:
+        yield from self.require_sites(self._cells, self._count)
+        cells, k = (yield from counts(self._cells, self._count)).reshape(-1, len(self._groups)), self.analysis.k
+        if not cells.any():
+            raise InconsistentSumsError
+        hidden = is_small(cells, k)
+        # The number of rows would give the hidden counts away.
+        if is_small(cells[hidden].sum(), k):
+            hidden.flat[np.where(cells >= k, cells, cells.max() + 1).argmin()] = True
+        printed = np.where(hidden, None, cells).T.tolist()
+        groups = [{"name": self._groups[at], "counts": printed[at]} for at in np.flatnonzero(cells.any(axis=0))]
+        query = self._query
+        return {"column": query.column, "by": query.by, "cuts": list(self._cuts), "groups": groups, "merged": False}
+
+    def _guarded(self) -> Steps[Result]:
         cells = np.zeros((len(self._cuts) + 1, len(self._groups)), np.int64)
         if self.own_cells:
             merges = yield from self._unite_merges()

@@ -52,7 +52,7 @@ class _Grid:
         return np.asarray(np.minimum((scores / (1 + np.abs(scores)) + 1) * (FINE_BINS // 2), FINE_BINS - 1), np.intp)
 
 
-def rank_scores(rows: int, positives: int, k: int, *, own_cells: bool) -> Steps[Result]:
+def rank_scores(rows: int, positives: int, k: int, *, own_cells: bool, is_guarded: bool) -> Steps[Result]:
     """The result for rows of both classes."""
     total, squares = yield from reals(2, lambda frame: [_logits(frame).sum(), np.square(_logits(frame)).sum()])
     mean = total / rows
@@ -60,7 +60,7 @@ def rank_scores(rows: int, positives: int, k: int, *, own_cells: bool) -> Steps[
     fine = yield from counts(FINE_BINS, lambda frame: np.bincount(grid.bins(frame), minlength=FINE_BINS))
     if fine.sum() != rows:
         raise InconsistentSumsError
-    if np.count_nonzero(fine) <= TABLE_SCORES_MAX and is_small(fine[fine < k].sum(), k):
+    if is_guarded and np.count_nonzero(fine) <= TABLE_SCORES_MAX and is_small(fine[fine < k].sum(), k):
         raise Blocked(
             Rule.CELL_SIZE,
             f"The model has only a few distinct scores, and its rare ones single out fewer than {k} rows. "

@@ -89,6 +89,17 @@ def choose_pattern(
     return Pattern(merged_rows, merged_columns, *hidden, is_withheld=bool(is_small(total, k)))
 
 
+def choose_hidden(cells: Counts, k: int) -> tuple[Flags, Flags, Flags]:
+    """For a table in which nothing is merged: the cells, the row totals and the column totals to hide."""
+    unmerged = (np.zeros(size, np.bool_) for size in cells.shape)
+    pattern = choose_pattern(cells, next(unmerged), next(unmerged), int(cells.sum()), k)
+    totals = []
+    for margin, in_block in (cells.sum(axis=1), pattern.hidden_rows), (cells.sum(axis=0), pattern.hidden_columns):
+        small = is_small(margin, k)
+        totals.append(small | _smallest(margin, in_block & ~small) if is_small(margin[small].sum(), k) else small)
+    return pattern.hidden(), totals[0], totals[1]
+
+
 def choose_removed_edges(cells: Counts, k: int) -> Flags:
     """Which edges between a histogram's bins (the rows) to remove. All groups (the columns) share the rest."""
     removed = np.zeros(len(cells) - 1, np.bool_)

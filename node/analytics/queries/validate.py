@@ -78,7 +78,9 @@ class ValidateProcedure(Procedure):
         self._require_classes(rows, positives)
         if positives in (0, rows):
             raise AnalyticsError("All rows are in one class, so the model has no AUC. Validate it on both classes.")
-        return described | (yield from ranking.rank_scores(rows, positives, k, own_cells=self.own_cells))
+        is_guarded = self.analysis.is_guarded
+        ranked = yield from ranking.rank_scores(rows, positives, k, own_cells=self.own_cells, is_guarded=is_guarded)
+        return described | ranked
 
     def _regression(self, rows: int) -> Steps[Result]:
         labels, errors, absolute, squared = (yield from reals(4, _sum_errors)).tolist()
@@ -106,7 +108,7 @@ class ValidateProcedure(Procedure):
         require_cells([rows - positives, positives], self.analysis.k, "The table of held-out classes", _MORE_ROWS)
 
     def _require_spread_errors(self, absolute: float, squared: float) -> None:
-        if self.analysis.is_protected and absolute * absolute < EFFECTIVE_ROWS_MIN * squared:
+        if self.analysis.is_guarded and absolute * absolute < EFFECTIVE_ROWS_MIN * squared:
             raise Blocked(Rule.WEIGHTS, _DOMINATED)
 
 

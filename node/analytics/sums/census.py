@@ -18,6 +18,7 @@ from node.analytics.sums.procedure import Result, Size, Sum, Totals
 
 _HEAD: Final = 3
 """The sites with rows, the rows, and the excluded rows."""
+_ADVICE: Final = "Use fewer conditions, or omit the columns with many missing values."
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +50,8 @@ class Census:
         if not min(rows, 1) <= sites <= min(rows, len(analysis.sites)) or by_reason.sum() > excluded:
             raise InconsistentSumsError
         if rows < k:
-            raise Blocked(
-                Rule.COHORT_SIZE,
-                f"All sites together have fewer than {k} rows that meet the query's conditions and are complete in its "
-                "columns. Use fewer conditions or columns.",
-            )
+            advice = "Train on more rows." if isinstance(analysis.query, Validate) else _ADVICE
+            raise Blocked(Rule.COHORT_SIZE, f"All sites together have fewer than {k} rows for this query. {advice}")
         exclusions, hidden = [], 0
         for (reason, subject), count in zip(self._reasons, by_reason.tolist(), strict=True):
             is_hidden = count < k and reason != "missing"
