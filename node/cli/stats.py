@@ -478,5 +478,5 @@ def _present(
     for path in out:
         result.save(path)
         print_note(f"Saved {path}")
-    if result.json.get("converged") is False:
+    if result.json.get("converged") is False and all(term["estimate"] is None for term in result.json["terms"]):
         raise CommandError("the model did not converge, so it has no estimates; see the warning above")

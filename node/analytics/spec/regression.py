@@ -8,6 +8,7 @@ from pydantic import AfterValidator, Field
 
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.fields import Name, Strict, safe_text
+from node.analytics.spec.plan import SITE
 
 TERMS_MAX: Final = 200
 DEGREE_MAX: Final = 3
@@ -101,10 +102,19 @@ class Regression(BaseQuery):
     """Whether to fit the model at each site too, and pool those estimates."""
 
     @property
+    def is_robust(self) -> bool:
+        """Whether the standard errors are sandwich estimates, whatever the weights are."""
+        return self.robust or self.cluster is not None or self.ipw is not None
+
+    @property
     def weighting_columns(self) -> tuple[str, ...]:
         """The columns of the clusters and the weights."""
         propensity = () if self.ipw is None else self.ipw.columns
         return (*filter(None, (self.cluster, self.weights)), *propensity)
+
+    def _with_options(self, columns: tuple[str, ...]) -> tuple[str, ...]:
+        """A meta-analysis describes each site, so the rules on `site` apply to it."""
+        return tuple(dict.fromkeys((*columns, *self.weighting_columns, *[SITE] * self.meta_analysis)))
 
     @property
     def _cluster_terms(self) -> list[str]:
@@ -153,7 +163,7 @@ class Glm(Regression):
     def columns(self) -> tuple[str, ...]:
         exposure = () if self.exposure is None else (self.exposure,)
         own = (self.response.column, *(each.column for each in self.variables), *exposure)
-        return tuple(dict.fromkeys((*own, *self.weighting_columns)))
+        return self._with_options(own)
 
     @property
     def formula(self) -> str:
@@ -184,7 +194,7 @@ class Cox(Regression):
     @property
     def columns(self) -> tuple[str, ...]:
         own = (*self.outcome_columns, *(each.column for each in self.variables), *self.strata)
-        return tuple(dict.fromkeys((*own, *self.weighting_columns)))
+        return self._with_options(own)
 
     @property
     def formula(self) -> str:

@@ -98,6 +98,11 @@ def model_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
     return list(tables)
 
 
+def factor_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
+    """Without the cell rules, only the levels and cells of factor terms are counted."""
+    return [cells for cells in dict.fromkeys(_term_cells(analysis, query)) if cells.factors and not cells.numbers]
+
+
 def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
     if _is_compared(analysis, query.outcome):
         # The sums over all levels add up to the cohort's, so those over a rare one are a difference of queries.

@@ -2,7 +2,9 @@
 
 import math
 from abc import abstractmethod
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -10,9 +12,14 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.regression.algebra import Array
-from node.analytics.queries.regression.cells import JOINT_ROWS_MIN, Cells, model_cells
-from node.analytics.queries.regression.design import Design, base_values
-from node.analytics.queries.regression.newton import BASIS_ROUNDS_MAX, ITERATIONS_MAX, Fit, sum_sizes
+from node.analytics.queries.regression.anova import Anova
+from node.analytics.queries.regression.cells import JOINT_ROWS_MIN, Cells, factor_cells, model_cells
+from node.analytics.queries.regression.contrasts import estimate_contrast, parse_contrast
+from node.analytics.queries.regression.design import Design, base_values, column_values
+from node.analytics.queries.regression.fitted import Addition, Fitted, finite
+from node.analytics.queries.regression.newton import rounds_max, sum_sizes
+from node.analytics.queries.regression.propensity import Propensity
+from node.analytics.queries.regression.sampling import Sampling, cluster_codes, equal_weights
 from node.analytics.queries.rules import exclusion, in_condition, is_small, restriction
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import is_factor
@@ -21,11 +28,12 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Variable, term_label
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts
 
 PARAMETERS_PER_ROW_MAX: Final = 0.33
 _EXPONENT_MAX: Final = 300
 _TOTALS: Final = 2
+_SAMPLING_SIZE: Final = Size(counts=3, reals=2 + _TOTALS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,21 +45,31 @@ class Census:
     exponents: dict[Variable, int]
     """Roughly each numeric variable's binary logarithm. Dividing by it keeps sums within the encoding's range."""
     totals: tuple[float, ...]
+    weighted_totals: tuple[float, ...]
+    sampling: Sampling
 
 
 class ModelProcedure(Procedure):
     """The base of the two regression procedures."""
 
-    def __init__(self, analysis: Analysis, query: Glm | Cox) -> None:
+    def __init__(self, analysis: Analysis, query: Glm | Cox, logistic: Callable[[Analysis], "ModelProcedure"]) -> None:
+        """`logistic` makes the procedure of the model of the treatment."""
         super().__init__(analysis)
         check_model(query, analysis.plan)
+        _check_options(analysis, query)
         if SITE in query.references and query.references[SITE] not in analysis.sites:
             raise AnalyticsError(
                 f"There is no site {query.references[SITE]}. Choose from: {', '.join(analysis.sites)}."
             )
         self._model = query
-        self._parameters_max = len(Design(analysis, query).columns)
-        self._cells = model_cells(analysis, query)
+        names = [column.name for column in Design(analysis, query).columns]
+        for text in query.contrasts:
+            parse_contrast(text, names)
+        self._parameters_max = len(names)
+        self._additions: list[Addition] = [Anova(analysis, query, len(names))] if query.anova else []
+        self._treatment = None if query.ipw is None else logistic(replace(analysis, query=query.ipw))
+        self._propensity = None if self._treatment is None else Propensity(self._treatment)
+        self._cells = model_cells(analysis, query) if analysis.is_guarded else factor_cells(analysis, query)
         columns = {variable.column for variable in query.variables}
         self._groups = [
             cells
@@ -64,31 +82,51 @@ class ModelProcedure(Procedure):
 
     @property
     def sizes(self) -> tuple[Size, ...]:
-        is_robust = isinstance(self._model, Glm) and self._model.robust
-        return self._census_size, *sum_sizes(self._parameters_max, is_robust=is_robust)
+        model = self._model
+        is_robust = model.is_robust or (isinstance(model, Cox) and model.weights is not None)
+        parts = [*self._additions, *filter(None, [self._propensity])]
+        own = self._census_size, *sum_sizes(self._parameters_max, is_robust=is_robust)
+        unguarded = () if self.analysis.is_guarded else (Size(1 + len(self._needs())), _SAMPLING_SIZE)
+        return *own, *unguarded, *(size for part in parts for size in part.sizes)
 
     @property
     def sums_max(self) -> int:
-        return 1 + BASIS_ROUNDS_MAX + ITERATIONS_MAX
+        is_guarded, parts = self.analysis.is_guarded, [*self._additions, *filter(None, [self._propensity])]
+        return (1 if is_guarded else 3) + rounds_max(is_guarded=is_guarded) + sum(part.sums_max for part in parts)
 
     @property
     def groups_max(self) -> int:
         return sum(cells.size(self.analysis) for cells in self._groups)
 
+    def steps(self) -> Steps[Result]:
+        weights: Callable[[Frame], Array] = equal_weights
+        result: Result = {}
+        if self._treatment is not None and self._propensity is not None:
+            _, treatment = yield from self._treatment._count_and_fit(equal_weights)
+            result = yield from self._propensity.describe(treatment)
+            weights = partial(self._propensity.weights, treatment)
+        elif self._model.weights is not None:
+            weights = partial(column_values, self.analysis, self._model.weights)
+        census, fitted = yield from self._count_and_fit(weights)
+        result |= self._describe(fitted) | self._summarize(census, fitted)
+        for addition in self._additions if fitted.fit.estimates is not None else ():
+            result |= yield from addition.steps(fitted)
+        return result
+
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         analysis = self.analysis
-        with np.errstate(all="ignore"):
-            valid = self._valid_rows(frame) + [np.isfinite(base_values(analysis, v, frame)) for v in self._partial]
-        if not all(rows.all() for rows in valid):
-            raise Blocked(Rule.DOMAIN, self._explain_domain() if analysis.is_protected else self._count_invalid(valid))
+        if not analysis.is_guarded:
+            return
+        if any(self._count_invalid(frame)):
+            raise Blocked(Rule.DOMAIN, self._explain_domain())
         if own_cells and frame.rows:
-            counts = self._count(frame)
+            tables = self._count(frame)
             # If `site` is the only reason for this check, the pooled joint cells cover all that it reveals.
             plan, has_site = analysis.plan, SITE in self._model.columns
             is_pooled = len(analysis.sites) >= MASKING_SITES_MIN and not self.is_uninformative(frame)
             if has_site and not plan.per_site_rules and is_pooled:
-                counts = {cells: each for cells, each in counts.items() if not cells.is_joint}
-            self._check_counts(counts, frame.rows, {})
+                tables = {cells: each for cells, each in tables.items() if not cells.is_joint}
+            self._check_counts(tables, frame.rows, {})
 
     def explain_veto(self, rule: str) -> str:
         if rule == Rule.DOMAIN:
@@ -109,6 +147,14 @@ class ModelProcedure(Procedure):
         return ""
 
     @abstractmethod
+    def _fit(self, census: Census) -> Steps[Fitted]:
+        """One round for each step of Newton's method."""
+
+    @abstractmethod
+    def _summarize(self, census: Census, fitted: Fitted) -> Result:
+        """The keys that only this kind of model has."""
+
+    @abstractmethod
     def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
         """The rows that meet each of the `_requirements`."""
 
@@ -117,17 +163,47 @@ class ModelProcedure(Procedure):
         """What the outcome's values must satisfy."""
 
     @abstractmethod
-    def _totals(self, frame: Frame) -> tuple[float, float]:
-        """Two sums over the whole cohort, for the round of counts."""
+    def _totals(self, frame: Frame, weights: Array) -> tuple[float, float]:
+        """Two weighted sums over the whole cohort, for the round of counts."""
 
     def _events(self, frame: Frame) -> NDArray[np.bool_] | None:
         """The rows that count as events in the cell rules."""
         return None
 
+    def _count_and_fit(self, weights: Callable[[Frame], Array]) -> Steps[tuple[Census, Fitted]]:
+        if not self.analysis.is_guarded and (needs := self._needs()):
+            self._require_valid(*(yield from counts(1 + len(needs), lambda f: [f.rows, *self._count_invalid(f)])))
+        census = yield from self._take_census()
+        if self._model.weighting_columns:
+            census = yield from self._weigh(census, weights)
+        return census, (yield from self._fit(census))
+
+    def _weigh(self, census: Census, weights: Callable[[Frame], Array]) -> Steps[Census]:
+        def local(frame: Frame) -> tuple[list[int], list[float]]:
+            own = weights(frame)
+            used = own[own > 0]
+            clusters = 0 if model.cluster is None else len(np.unique(cluster_codes(frame, model.cluster)[own > 0]))
+            tallies = [len(used), clusters, int(np.count_nonzero(used != np.floor(used)))]
+            return tallies, [used.sum(), np.log(used).sum(), *self._totals(frame, own)]
+
+        model, k = self._model, self.analysis.k
+        totals = yield Sum(_SAMPLING_SIZE, local)
+        (rows, clusters, fractions), (total, logs, *weighted) = totals.counts.tolist(), totals.reals.tolist()
+        if rows < k:
+            few = f"Fewer than {k} rows have" if k > 1 else "No row has"
+            raise Blocked(Rule.COHORT_SIZE, f"{few} a weight above 0. Choose another column with --weights.")
+        if model.cluster is not None and clusters < 2:
+            raise AnalyticsError(f"All rows are in one cluster of {model.cluster}. Choose another column, or none.")
+        # As coxph does.
+        is_robust = model.is_robust or (isinstance(model, Cox) and fractions > 0)
+        sampling = Sampling(rows, is_robust, weights, total / rows, logs, fractions > 0, model.cluster, clusters)
+        return replace(census, weighted_totals=tuple(weighted), sampling=sampling)
+
     def _take_census(self) -> Steps[Census]:
         def local(frame: Frame) -> tuple[NDArray[np.intp], tuple[float, float]]:
             sizes = [self._magnitude(frame, variable) for variable in self._numbers]
-            return np.concatenate([[frame.rows], *self._count(frame).values(), *sizes]), self._totals(frame)
+            tables = np.concatenate([[frame.rows], *self._count(frame).values(), *sizes])
+            return tables, self._totals(frame, equal_weights(frame))
 
         def group_rows(frame: Frame) -> NDArray[np.intp]:
             return np.concatenate([cells.count(self.analysis, frame, None) for cells in self._groups])
@@ -144,28 +220,33 @@ class ModelProcedure(Procedure):
             raise InconsistentSumsError
         design = self._check_counts(dict(zip(self._cells, tables, strict=True)), int(rows), exponents)
         self._check_levels(design)
-        return Census(int(rows), design, exponents, tuple(totals.reals.tolist()))
+        sums = tuple(totals.reals.tolist())
+        return Census(int(rows), design, exponents, sums, sums, Sampling(int(rows), self._model.is_robust))
 
-    def _describe(self, design: Design, fit: Fit, dispersion: float = 1.0, exponent: int = 0) -> Result:
-        """The keys that both results have. The outcome was divided by 2 to the `exponent`."""
-
-        def unscaled(values: Array | None, at: int) -> float | None:
-            if values is None or not fit.kept[at]:
-                return None
-            return math.ldexp(values[at], exponent - design.exponent(design.columns[at]))
-
-        errors = None if fit.variances is None else np.sqrt(fit.variances * dispersion)
-        return {
-            "terms": [
-                {"name": column.name, "term": column.term}
-                | {"estimate": unscaled(fit.estimates, at), "std_error": unscaled(errors, at)}
-                for at, column in enumerate(design.columns)
-            ],
-            "references": [[label, level] for label, level in design.references.items()],
-            "converged": fit.estimates is not None,
+    def _describe(self, fitted: Fitted) -> Result:
+        """The keys that both results have."""
+        fit, sampling = fitted.fit, fitted.objective.sampling
+        result = {
+            "terms": fitted.terms(),
+            "references": [[label, level] for label, level in fitted.objective.design.references.items()],
+            "converged": fit.estimates is not None and not fit.infinite.any(),
             "diverging": list(fit.diverging),
             "iterations": fit.iterations,
         }
+        if self.analysis.is_guarded:
+            return result
+        result |= {"robust": sampling.is_robust, "nobs": sampling.rows, "rank": int(fit.kept.sum())}
+        if sampling.cluster is not None:
+            result["clusters"] = None if sampling.clusters < self.analysis.k else sampling.clusters
+        if fit.estimates is not None:
+            result["vcov"] = [list(map(finite, row)) for row in fitted.covariance().tolist()]
+            result["contrasts"] = [estimate_contrast(text, fitted) for text in self._model.contrasts]
+        return result
+
+    def _shown_events(self, census: Census) -> int | None:
+        """With the number of rows, the events would also give away a small number of other rows."""
+        events = round(census.totals[0])
+        return None if is_small([events, census.rows - events], self.analysis.k).any() else events
 
     @property
     def _census_size(self) -> Size:
@@ -179,9 +260,9 @@ class ModelProcedure(Procedure):
         mean = float(np.abs(base_values(self.analysis, variable, frame)).sum()) / max(frame.rows, 1)
         return (1, _EXPONENT_MAX + max(-_EXPONENT_MAX, min(math.frexp(mean)[1], _EXPONENT_MAX))) if mean else (0, 0)
 
-    def _check_counts(self, counts: dict[Cells, NDArray[np.intp]], rows: int, exponents: dict[Variable, int]) -> Design:
+    def _check_counts(self, tables: dict[Cells, NDArray[np.intp]], rows: int, exponents: dict[Variable, int]) -> Design:
         analysis = self.analysis
-        for cells, table in counts.items():
+        for cells, table in tables.items() if analysis.is_guarded else ():
             least = min(analysis.k, JOINT_ROWS_MIN) if cells.is_joint else analysis.k
             if (is_rare := is_small(table, least)).any():
                 message = cells.problem.replace(" FEW ", f" fewer than {least} ")
@@ -189,9 +270,9 @@ class ModelProcedure(Procedure):
                     message += f" To exclude the rare level, {exclusion(analysis, cells.factors[0], rare)}."
                 raise Blocked(Rule.CELL_SIZE, message)
         factors = [variable.column for variable in self._model.variables if is_factor(analysis.plan, variable)]
-        present = {name: np.flatnonzero(counts[Cells((name,))]).tolist() for name in factors}
+        present = {name: np.flatnonzero(tables[Cells((name,))]).tolist() for name in factors}
         design = Design(analysis, self._model, present, exponents)
-        if analysis.is_protected and len(design.columns) > PARAMETERS_PER_ROW_MAX * rows:
+        if analysis.is_guarded and len(design.columns) > PARAMETERS_PER_ROW_MAX * rows:
             raise Blocked(
                 Rule.PARAMETERS,
                 f"The model has {len(design.columns)} parameters for {rows} rows, and the limit is "
@@ -251,10 +332,15 @@ class ModelProcedure(Procedure):
         return f" To exclude a rare level of {' or '.join(names)}, {exclusion(analysis, column, ['LEVEL'])}."
 
     def _needs(self) -> list[str]:
-        return self._requirements() + [
-            f"{variable.label} needs {variable.column} {'> 0' if variable.transform == 'log' else '>= 0'}"
-            for variable in self._partial
-        ]
+        weights, least = self._model.weights, "> 0" if isinstance(self._model, Cox) else ">= 0"
+        return (
+            self._requirements()
+            + [
+                f"{variable.label} needs {variable.column} {'> 0' if variable.transform == 'log' else '>= 0'}"
+                for variable in self._partial
+            ]
+            + ([] if weights is None else [f"--weights needs {weights} {least}"])
+        )
 
     def _explain_domain(self) -> str:
         """A veto cannot say which requirement failed, so this lists them, the likeliest first."""
@@ -275,17 +361,41 @@ class ModelProcedure(Procedure):
             "those rows out, use `lepton study amend` with --missing COLUMN=CODE, or with --where CONDITION."
         )
 
-    def _count_invalid(self, valid: list[NDArray[np.bool_]]) -> str:
-        """Only for the user's own file: it has counts below k."""
+    def _count_invalid(self, frame: Frame) -> list[int]:
+        """The rows that fail each of the `_needs`."""
+        analysis, model = self.analysis, self._model
+        with np.errstate(all="ignore"):
+            valid = self._valid_rows(frame) + [np.isfinite(base_values(analysis, v, frame)) for v in self._partial]
+        if model.weights is not None:
+            weights = column_values(analysis, model.weights, frame)
+            valid.append(weights > 0 if isinstance(model, Cox) else weights >= 0)
+        return [int(np.count_nonzero(~rows)) for rows in valid]
+
+    def _require_valid(self, total: int, *invalid: int) -> None:
+        k = self.analysis.k
         failed = [
-            f"{need}, which fails in {np.count_nonzero(~rows):,} of {rows.size:,} rows"
-            for need, rows in zip(self._needs(), valid, strict=True)
-            if not rows.all()
+            f"{need}, which fails in {f'fewer than {k}' if rows < k else f'{rows:,}'} of {total:,} rows"
+            for need, rows in zip(self._needs(), invalid, strict=True)
+            if rows
         ]
-        return (
-            f"The model is undefined for some rows: {'; '.join(failed)}. No row is dropped silently."
-            f"{_zeros_advice(failed)} Correct or remove those rows, or declare a code with --missing COLUMN=CODE."
-        )
+        if failed:
+            command = "`lepton study amend --missing COLUMN=CODE`" if k > 1 else "--missing COLUMN=CODE"
+            raise Blocked(
+                Rule.DOMAIN,
+                f"The model is undefined for some rows: {'; '.join(failed)}. No row is dropped silently."
+                f"{_zeros_advice(failed)} Leave those rows out with --where, or declare a code with {command}.",
+            )
+
+
+def _check_options(analysis: Analysis, query: Glm | Cox) -> None:
+    if query.contrasts:
+        analysis.require_exact("--contrast", "contrasts reveal the covariance matrix, and with it small cells' sums")
+    if query.cluster is not None:
+        analysis.require_exact("cluster()", "the rules of guarded studies count rows, and k rows may be one cluster")
+    if query.weights is not None or query.ipw is not None:
+        analysis.require_exact("--ipw" if query.ipw else "--weights", "weights can single out a row")
+    if query.robust and isinstance(query, Cox):
+        analysis.require_exact("--robust in a Cox model", "the cell rules do not cover the sums of its residuals")
 
 
 def _zeros_advice(needs: list[str]) -> str:

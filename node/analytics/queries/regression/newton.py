@@ -2,6 +2,9 @@
 
 The first round finds a basis in which the design's columns are orthonormal. Sites sum the score and the information in
 that basis, so an ill-conditioned design loses no more digits than in a QR decomposition of the pooled rows.
+
+If a coefficient is infinite, a guarded fit stops. Any other continues until the remaining coefficients have reached
+their limits, which are the estimates that R prints.
 """
 
 import math
@@ -26,20 +29,24 @@ from node.analytics.queries.regression.algebra import (
     triangle_size,
 )
 from node.analytics.queries.regression.design import Design
+from node.analytics.queries.regression.sampling import Sampling
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Size, Steps, Sum, Totals, reals
 
 BASIS_ROUNDS_MAX: Final = 4
-ITERATIONS_MAX: Final = 30
-"""Including the rounds whose step is rejected."""
+ITERATIONS_MAX: Final = {True: 30, False: 60}
+"""In a guarded study, and otherwise. They include the rounds whose step is rejected."""
 EFFECTIVE_ROWS_MIN: Final = 3
 LEVERAGE_MAX: Final = 0.9
 _HALVINGS_MAX: Final = 5
 _REFUSALS_MAX: Final = 3
+_OVERFLOWS_MAX: Final = 10
 _CONVERGED: Final = 1e-10
 """The squared length of the last step, in standard errors."""
 _NEARLY_CONVERGED: Final = 1e-3
 _STALLED: Final = 1e-4
+_AT_LIMIT: Final = 1e-8
+"""Toward infinity, the finite coefficients are about this far from their limits."""
 _LOSS_SLACK: Final = 1e-8
 _NULL_CONSTANTS: Final = 2
 _SUM_MAX: Final = 1e40
@@ -77,13 +84,18 @@ class Objective(ABC):
     """A model's deviance on a site's rows, with the design matrix multiplied by `basis`. It may use BLAS."""
 
     design: Design
+    sampling: Sampling
     is_linear = False
     """Whether one step reaches the minimum."""
-    is_robust = False
+    loss_min = 0.0
     can_separate = True
     """Whether a deviance that approaches 0 means infinite coefficients."""
     starts_at_null = True
     """Whether the model includes the one without covariates."""
+
+    @property
+    def is_robust(self) -> bool:
+        return self.sampling.is_robust
 
     @abstractmethod
     def at_null(self, frame: Frame, basis: Array) -> NullSums:
@@ -96,10 +108,12 @@ class Objective(ABC):
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """The coefficients of the scaled design, or the columns whose coefficients are infinite."""
+    """The coefficients of the scaled design, if the search found them, and the names of the infinite ones."""
 
     kept: NDArray[np.bool_]
     """False for an aliased column."""
+    infinite: NDArray[np.bool_]
+    """The columns whose estimates only show how far the search went."""
     null_loss: float
     constant: float
     iterations: int
@@ -107,6 +121,7 @@ class Fit:
     estimates: Array | None = None
     variances: Array | None = None
     """For a dispersion of 1, unless they are robust."""
+    covariance: Array | None = None
     diverging: tuple[str, ...] = ()
 
 
@@ -129,35 +144,52 @@ def sum_sizes(parameters: int, *, is_robust: bool) -> tuple[Size, Size]:
     )
 
 
+def rounds_max(*, is_guarded: bool) -> int:
+    """The most sums that a fit needs."""
+    return BASIS_ROUNDS_MAX + ITERATIONS_MAX[is_guarded]
+
+
 def has_enough_rows(effective_rows: float) -> bool:
     """The rule on a site's working weights w: (sum of w)^2 / (sum of w^2) is at least `EFFECTIVE_ROWS_MIN`."""
     return effective_rows >= EFFECTIVE_ROWS_MIN * (1 - 1e-9)
 
 
-def fit(objective: Objective, *, is_protected: bool) -> Steps[Fit]:
-    """Raises `Blocked` if a few rows would dominate a site's sums, or determine a coefficient."""
-    start = yield from _find_basis(objective)
-    search = _Search(objective, start, is_protected=is_protected)
-    for iteration in range(2, ITERATIONS_MAX + 1):
+def fit(objective: Objective, *, is_guarded: bool, columns: NDArray[np.bool_] | None = None) -> Steps[Fit]:
+    """Fit the design, or only the given columns of it.
+
+    Raises:
+        Blocked: In a guarded study, a few rows would dominate a site's sums, or determine a coefficient.
+    """
+    none = np.zeros(len(objective.design.columns), np.bool_)
+    start = yield from _find_basis(objective, ~none if columns is None else columns)
+    if not start.kept.any():
+        if columns is None:
+            raise AnalyticsError("No term of the model varies in this cohort. Choose other terms, or another cohort.")
+        return Fit(none, none, start.loss, start.constant, 1, start.loss, np.zeros(len(none)))
+    search = _Search(objective, start, is_guarded=is_guarded)
+    for iteration in range(2, ITERATIONS_MAX[is_guarded] + 1):
         trial = search.trial()
-        found = search.update((yield trial.sum()), with_meat=trial.with_meat)
-        if found is not None:
-            return Fit(start.kept, start.loss, start.constant, iteration, *found)
+        if search.update((yield trial.sum()), with_meat=trial.with_meat):
+            return search.solution(iteration)
         if search.is_diverging:
             break
     diverging = _fastest(objective.design, start, search.step)
-    return Fit(start.kept, start.loss, start.constant, iteration, diverging=diverging)
+    return Fit(start.kept, none, start.loss, start.constant, iteration, diverging=diverging)
 
 
 class _Search:
     """The last accepted point, and the step to try from it."""
 
-    def __init__(self, objective: Objective, start: _Start, *, is_protected: bool) -> None:
-        self._objective, self._start, self._is_protected = objective, start, is_protected
+    def __init__(self, objective: Objective, start: _Start, *, is_guarded: bool) -> None:
+        self._objective, self._start, self._is_guarded = objective, start, is_guarded
         self._point, self.step = start.point, start.step
         self._loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
-        self._decrements = [dot(start.step, start.step)]
-        """At each accepted point, the loss that Newton's step is expected to remove."""
+        self._unit = objective.sampling.mean_weight
+        self._decrements = [dot(start.step, start.step) / self._unit]
+        """At each accepted point, the loss that Newton's step is expected to remove, in units of the mean weight."""
+        self._roots = [np.eye(len(start.point))] * 2
+        """At the last two accepted points, a root of the inverse information."""
+        self._meat: Array | None = None
         self._share = 1.0
         """The part of Newton's step that is left after halving."""
         self._refusals = 0
@@ -166,50 +198,72 @@ class _Search:
     def trial(self) -> "_Trial":
         objective = self._objective
         with_meat = objective.is_robust and (objective.is_linear or self._decrements[-1] < _NEARLY_CONVERGED)
-        return _Trial(objective, self._start, self._point, self.step, with_meat, self._is_protected)
+        return _Trial(objective, self._start, self._point, self.step, with_meat, self._is_guarded)
 
-    def update(self, totals: Totals, *, with_meat: bool) -> tuple[float, Array, Array] | None:
-        """Accept or shorten the step. At the minimum, returns the loss, the coefficients and their variances."""
+    def update(self, totals: Totals, *, with_meat: bool) -> bool:
+        """Accept or shorten the step. Returns whether there is a `solution`."""
         _require_no_lever(self._objective.design, self._start, totals.flags[_HALVINGS_MAX:])
         if halvings := int(totals.flags[:_HALVINGS_MAX].sum()):
             self._refuse(halvings)
-            return None
+            return False
         size, decrements = len(self._point), self._decrements
         sums = _unpack(totals.reals, size)
-        if sums.loss > self._loss + _LOSS_SLACK * (abs(self._loss) + 1):
+        if sums.loss > self._loss + _LOSS_SLACK * (abs(self._loss) + self._unit):
             # The minimum of the parabola through both losses, with the slope at the first.
-            gain = self._share * decrements[-1]
+            gain = self._share * decrements[-1] * self._unit
             self._shorten(max(gain / (sums.loss - self._loss + 2 * gain), 0.1))
-            return None
+            return False
         root = orthonormalize(sums.information, np.eye(size), np.ones(size))
         whitened = apply(root.transform.T, sums.score)
-        decrement = dot(whitened, whitened)
+        decrement = dot(whitened, whitened) / self._unit
         # A small group can overshoot into a flat region while the total loss falls. The next step would be huge.
         if not (root.is_resolved and root.kept.all()) or (self._loss < math.inf and decrement > 2 * decrements[-1] + 1):
             self._shorten(0.5)
-            return None
+            # Toward infinity, the information eventually has no correct digits. The last point must do.
+            return not self._is_guarded and _is_stalled(decrements) and decrements[-1] < 100 * _AT_LIMIT
         self._point, self.step = self._point + self.step, apply(root.transform, whitened)
         self._loss, self._share = sums.loss, 1.0
+        self._roots, self._meat = [self._roots[1], root.transform], sums.meat if with_meat else None
         decrements.append(decrement)
         if self._objective.is_linear:
             # The first step is exact but for rounding, which matters only to the residuals in the meat.
-            is_done = not with_meat or len(decrements) > 2 or decrement < _CONVERGED * _NEARLY_CONVERGED * sums.loss
-        else:
-            is_done = decrement < _CONVERGED and with_meat == self._objective.is_robust
-            self.is_diverging = _is_stalled(decrements)
-        if not is_done:
-            return None
-        basis = self._start.basis
-        variances = _variances(basis, root.transform, sums.meat if with_meat else None)
-        return max(sums.loss - decrement, 0.0), apply(basis, self._point + self.step), variances
+            is_exact = decrement * self._unit < _CONVERGED * _NEARLY_CONVERGED * sums.loss
+            return not with_meat or len(decrements) > 2 or is_exact
+        self.is_diverging = self._is_guarded and _is_stalled(decrements)
+        tolerance = _AT_LIMIT if not self._is_guarded and _is_stalled(decrements) else _CONVERGED
+        return decrement < tolerance and with_meat == self._objective.is_robust
+
+    def solution(self, iterations: int) -> Fit:
+        """The fit at the last accepted point and its step."""
+        start = self._start
+        left, right = _covariance_factors(start.basis, self._roots[1], self._meat)
+        infinite = np.zeros(len(start.kept), np.bool_)
+        if not (self._is_guarded or self._objective.is_linear) and self._decrements[-2] < _STALLED:
+            # Each step toward infinity multiplies a variance by e. Near a minimum, none changes.
+            before, after = (row_sums(np.square(multiply(start.basis, root))) for root in self._roots)
+            infinite = after > 2 * before
+        return Fit(
+            start.kept,
+            infinite,
+            start.loss,
+            start.constant,
+            iterations,
+            max(self._loss - self._decrements[-1] * self._unit, self._objective.loss_min),
+            apply(start.basis, self._point + self.step),
+            np.maximum(row_sums(left * right), 0),
+            from_triangle(to_triangle(multiply(left, right.T)), len(left)),
+            tuple(column.name for column, each in zip(self._objective.design.columns, infinite, strict=True) if each),
+        )
 
     def _refuse(self, halvings: int) -> None:
         self._refusals += 1
         self._shorten(1 / (1 << halvings))
+        if not self._is_guarded:
+            self.is_diverging = self._refusals == _OVERFLOWS_MAX
         # Stop before a site finds no step at all, and leaves: then nobody could name the term.
-        if self._refusals == _REFUSALS_MAX or (halvings >= _REFUSALS_MAX and len(self._decrements) > 2):
+        elif self._refusals == _REFUSALS_MAX or (halvings >= _REFUSALS_MAX and len(self._decrements) > 2):
             is_vanishing = self._loss < min(self._start.loss / 2, 10 * self._decrements[-1])
-            if self._is_protected and not (self._objective.can_separate and is_vanishing):
+            if not (self._objective.can_separate and is_vanishing):
                 raise _concentrated(self._objective.design, self._start, self.step)
             self.is_diverging = True
 
@@ -217,17 +271,16 @@ class _Search:
         self.step, self._share = self.step * share, self._share * share
 
 
-def _find_basis(objective: Objective) -> Steps[_Start]:
-    size = len(objective.design.columns)
-    basis, kept, first = np.eye(size), np.ones(size, np.bool_), None
-    for _ in range(BASIS_ROUNDS_MAX):
+def _find_basis(objective: Objective, columns: NDArray[np.bool_]) -> Steps[_Start]:
+    size = len(columns)
+    basis, kept, first = np.eye(size)[:, columns], columns.copy(), np.zeros((size, size))
+    for attempt in range(BASIS_ROUNDS_MAX):
         null = yield from _sum_at_null(objective, basis)
-        first = null.information if first is None else first
+        if not attempt:
+            first[np.ix_(columns, columns)] = null.information
         found = orthonormalize(null.information, basis, np.sqrt(np.abs(np.diag(first))))
         basis = multiply(basis, found.transform)
         kept[kept] = found.kept
-        if not kept.any():
-            raise AnalyticsError("No term of the model varies in this cohort. Choose other terms, or another cohort.")
         if found.is_resolved:
             means = first[0] * first[0] / first[0, 0] if objective.design.has_intercept else 0
             spreads = np.sqrt(np.maximum(np.diag(first) - means, 0))
@@ -261,7 +314,7 @@ class _Trial:
     point: Array
     step: Array
     with_meat: bool
-    is_protected: bool
+    is_guarded: bool
     _last: tuple[Frame, Array, NDArray[np.bool_]] | None = None
 
     def sum(self) -> Sum:
@@ -276,13 +329,14 @@ class _Trial:
     def _search(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
         flags = np.zeros(_HALVINGS_MAX + len(self.point), np.bool_)
         for halvings in range(_HALVINGS_MAX + 1):
-            point = self.point + self.step / (1 << halvings)
+            is_last_resort = halvings == _HALVINGS_MAX and not self.is_guarded
+            point = self.point if is_last_resort else self.point + self.step / (1 << halvings)
             sums = self.objective.at_point(frame, self.start.basis, point, with_meat=self.with_meat)
             meat = to_triangle(sums.meat) if self.with_meat else ()
             values = np.concatenate([[sums.loss], sums.score, to_triangle(sums.information), meat])
-            if np.abs(values).max() < _SUM_MAX and (has_enough_rows(sums.effective_rows) or not self.is_protected):
+            if np.abs(values).max() < _SUM_MAX and (has_enough_rows(sums.effective_rows) or not self.is_guarded):
                 flags[:halvings] = True
-                flags[_HALVINGS_MAX:][sums.levers] = self.is_protected
+                flags[_HALVINGS_MAX:][sums.levers] = self.is_guarded
                 return frame, values, flags
         raise _concentrated(self.objective.design, self.start, self.step)
 
@@ -293,12 +347,13 @@ def _unpack(totals: Array, size: int) -> PointSums:
     return PointSums(float(loss), score, from_triangle(information, size), meat)
 
 
-def _variances(basis: Array, root: Array, meat: Array | None) -> Array:
+def _covariance_factors(basis: Array, root: Array, meat: Array | None) -> tuple[Array, Array]:
+    """A and B, such that A B' is the covariance matrix."""
     factor = multiply(basis, root)
     if meat is None:
-        return row_sums(factor * factor)
+        return factor, factor
     bread = multiply(factor, root.T)
-    return np.maximum(row_sums(multiply(bread, meat) * bread), 0)
+    return multiply(bread, meat), bread
 
 
 def _is_stalled(decrements: list[float]) -> bool:

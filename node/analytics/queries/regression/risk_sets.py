@@ -18,6 +18,20 @@ class PartialLikelihood:
     information: Array
 
 
+@dataclass(frozen=True, slots=True)
+class _Hazards:
+    """The first two have a value for each entry of the stream, and the others for each event."""
+
+    predictor: Array
+    risks: Array
+    tied_weights: Array
+    """The mean weight of the events at the same time."""
+    inverse: Array
+    """1 / the denominator, which the last two split between the risk set and the survivors."""
+    on_all: Array
+    on_survivors: Array
+
+
 class RiskSets:
     """A stratum's rows as a stream backwards in time, whose running sums are the sums over the risk sets.
 
@@ -26,7 +40,7 @@ class RiskSets:
     is over the whole risk set.
     """
 
-    def __init__(self, start: Array | None, stop: Array, is_event: NDArray[np.bool_]) -> None:
+    def __init__(self, start: Array | None, stop: Array, is_event: NDArray[np.bool_], weights: Array) -> None:
         size = len(stop)
         times, kinds = stop, 1 + is_event.astype(np.int8)
         if start is not None:
@@ -34,12 +48,15 @@ class RiskSets:
         order = np.argsort(kinds, kind="stable")
         order = order[np.argsort(-times[order], kind="stable")]
         self._rows, self._signs = order % size, np.where(order < size, 1.0, -1.0)
+        self._weights = weights[self._rows]
         self._events = np.flatnonzero(kinds[order] == 2)
         """The events' positions in the stream."""
         firsts = np.flatnonzero(np.diff(times[order[self._events]], prepend=np.inf))
         self._ties = np.diff(firsts, append=len(self._events))
         """The number of events at each time that has any."""
         self._firsts = firsts
+        self._time = np.repeat(np.arange(len(firsts)), self._ties)
+        """Each event's index among those times."""
         self._before, self._after = self._events[firsts], self._events[firsts] + self._ties
 
     def __len__(self) -> int:
@@ -54,25 +71,49 @@ class RiskSets:
         self, predictor: Array, columns: Callable[[NDArray[np.intp]], Array], chunks: Iterable[slice], *, efron: bool
     ) -> PartialLikelihood:
         """`columns` gives the transposed design matrix of some rows, and `chunks` divides the stream."""
-        predictor = (predictor - predictor.max())[self._rows]
-        risks = np.exp(predictor) * self._signs
+        at = self._hazards(predictor, efron=efron)
+        expected = at.risks * self._accumulate(at, at.tied_weights)
+        residuals = -expected
+        residuals[self._events] += self._weights[self._events]
+        pairs = at.on_all**2, at.on_all * at.on_survivors, at.on_survivors**2
+        products = np.array([np.bincount(self._time, at.tied_weights * each) for each in pairs])
+        score, information = self._derivatives(columns, chunks, at.risks, expected, residuals, products)
+        logs = self._weights[self._events] * at.predictor[self._events] + at.tied_weights * np.log(at.inverse)
+        return PartialLikelihood(float(-2 * logs.sum()), score, information)
+
+    def score_residuals(self, predictor: Array, matrix: Array, *, efron: bool) -> Array:
+        """Each row's weighted share of the score (Lin and Wei 1989), in the shape of the transposed design matrix."""
+        at, time, events = self._hazards(predictor, efron=efron), self._time, self._events
+        hazards, residuals = self._accumulate(at, at.tied_weights), np.empty_like(matrix)
+        for column, own in zip(matrix, residuals, strict=True):
+            values = column[self._rows]
+            running = np.concatenate([[0], np.cumsum(values * at.risks)])
+            means = at.on_all * running[self._after][time] + at.on_survivors * running[self._before][time]
+            shares = at.risks * (self._accumulate(at, at.tied_weights * means) - values * hazards)
+            shares[events] += self._weights[events] * (values[events] - self._tied_mean(means))
+            own[:] = np.bincount(self._rows, shares)
+        return residuals
+
+    def _hazards(self, predictor: Array, *, efron: bool) -> _Hazards:
+        predictor, time = (predictor - predictor.max())[self._rows], self._time
+        risks = np.exp(predictor) * self._signs * self._weights
         running = np.concatenate([[0], np.cumsum(risks)])
         # Efron's denominator for the j-th of d tied events moves j/d of the way from the risk set to the survivors.
-        time = np.repeat(np.arange(len(self._ties)), self._ties)
         share = (np.arange(len(time)) - self._firsts[time]) / self._ties[time] * efron
         inverse = 1 / ((1 - share) * running[self._after][time] + share * running[self._before][time])
-        on_all, on_survivors = (1 - share) * inverse, share * inverse
+        tied_weights = self._tied_mean(self._weights[self._events])
+        return _Hazards(predictor, risks, tied_weights, inverse, (1 - share) * inverse, share * inverse)
 
+    def _tied_mean(self, values: Array) -> Array:
+        """For each event, the mean over the events at its time."""
+        return np.asarray((np.bincount(self._time, values) / self._ties)[self._time])
+
+    def _accumulate(self, at: _Hazards, factors: Array) -> Array:
+        """For each entry of the stream, the sum of factor / denominator over the events whose denominators have it."""
         # An entry of the stream is part of every running sum after it.
-        hazards = np.bincount(self._after[time] - 1, on_all, len(self) + 1)
-        hazards[:-1] += np.bincount(self._before[time], on_survivors, len(self) + 1)[1:]
-        expected: Array = risks * np.cumsum(hazards[-2::-1])[::-1]
-        residuals = -expected
-        residuals[self._events] += 1
-
-        products = [np.bincount(time, each) for each in (on_all**2, on_all * on_survivors, on_survivors**2)]
-        score, information = self._derivatives(columns, chunks, risks, expected, residuals, np.array(products))
-        return PartialLikelihood(float(-2 * (predictor[self._events] + np.log(inverse)).sum()), score, information)
+        steps = np.bincount(self._after[self._time] - 1, factors * at.on_all, len(self) + 1)
+        steps[:-1] += np.bincount(self._before[self._time], factors * at.on_survivors, len(self) + 1)[1:]
+        return np.cumsum(steps[-2::-1])[::-1]
 
     def _derivatives(
         self,

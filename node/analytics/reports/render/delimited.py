@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from node.analytics.reports.format1.numbers import fixed
 from node.analytics.reports.format1.render.labels import visible
-from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format1.report import Report, Table
 from node.tables.formulas import escape_formulas
 
 
@@ -25,12 +25,13 @@ def as_csv(report: Report) -> str:
     notes += [("Warnings", " ".join(report.warnings))] if report.warnings else []
     names: dict[tuple[str, int], None] = {}
     records = []
-    for table in report.tables:
+    tables = [table for table in report.tables if not _is_matrix(table)]
+    for table in tables:
         keys = _keys(table.header)
         names |= dict.fromkeys(keys)
         for row in table.rows:
             records.append((table.title, {key: _field(cell.value) for key, cell in zip(keys, row, strict=True)}))
-    is_stacked = len(report.tables) > 1
+    is_stacked = len(tables) > 1
     header = [*(["Table"] if is_stacked else []), *(name for name, _ in names), *(label for label, _ in notes)]
     lines = [[f"{name}.{repeat}" if repeat else name for name, repeat in _keys(header)]]
     for title, record in records or [("", {})]:
@@ -41,6 +42,11 @@ def as_csv(report: Report) -> str:
     for line in lines:
         writer.writerow(escape_formulas(pa.array(list(map(visible, line)), pa.string()))[0].to_pylist())
     return out.getvalue()
+
+
+def _is_matrix(table: Table) -> bool:
+    """A model's covariance matrix would add a row and a column for each coefficient."""
+    return table.is_data and table.header[1:] == tuple(row[0].text for row in table.rows)
 
 
 def _is_count(text: str) -> bool:

@@ -30,6 +30,7 @@ def check_model(query: Glm | Cox, plan: Plan) -> None:
         _check_cox(query, plan)
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
+    _check_weights(query, plan)
 
 
 def check_event_level(plan: Plan, name: str, level: str) -> None:
@@ -107,6 +108,23 @@ def _check_cox(query: Cox, plan: Plan) -> None:
     for name in query.strata:
         if not declared_levels(plan, name):
             raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
+
+
+def _check_weights(query: Glm | Cox, plan: Plan) -> None:
+    name, ipw = query.weights, query.ipw
+    if name is not None and not (
+        isinstance(plan.columns.get(name), NumericColumn) or level_numbers(declared_levels(plan, name))
+    ):
+        raise AnalyticsError(f"Weights are numbers, but {name} is categorical. Choose another column with --weights.")
+    if ipw is None:
+        return
+    if name is not None:
+        raise AnalyticsError("A model has one kind of weights. Remove --weights or --ipw.")
+    options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
+    if ipw.family != "binomial" or not ipw.terms or any(options) or ipw.where or ipw.cohort != "all":
+        raise AnalyticsError("--ipw takes a plain logistic model with covariates, such as treated ~ age + sex.")
+    if ipw.outcome in query.outcome_columns:
+        raise AnalyticsError(f"--ipw models the treatment, but {ipw.outcome} is the outcome. Put the treatment first.")
 
 
 def _require_event(plan: Plan, query: Glm | Cox) -> None:

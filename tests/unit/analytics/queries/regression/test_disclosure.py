@@ -279,7 +279,7 @@ def test_site_with_a_constant_outcome_is_left_out_of_a_site_model(family, outcom
     rows = ROWS | {"ill": np.where(is_east, outcome, ROWS["ill"])}
     others = Study({name: values[~is_east] for name, values in rows.items()})
 
-    fit, expected = (study.fit("ill ~ age + site", family=family, rules=False) for study in (Study(rows), others))
+    fit, expected = (study.fit("ill ~ age + site", family=family) for study in (Study(rows), others))
 
     assert (fit["uninformative"], fit["excluded"], fit["terms"]) == (True, is_east.sum(), expected["terms"])
     assert "no events, or only events" in fit["warnings"][0]

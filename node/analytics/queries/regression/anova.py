@@ -1,0 +1,103 @@
+"""Tests each term as a whole: by Wald's statistic, and by fitting the model without it, as R's `drop1` does."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final, TypeVar
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.regression.algebra import apply, dot, orthonormalize
+from node.analytics.queries.regression.fitted import Fitted, finite
+from node.analytics.queries.regression.newton import fit, rounds_max, sum_sizes
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Cox, Glm, term_label
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals
+
+T = TypeVar("T")
+
+REALS_MAX: Final = 100_000
+"""In one round of all the smaller fits."""
+
+
+class Anova:
+    """The smaller models share their rounds, so the query takes about twice as long however many there are."""
+
+    def __init__(self, analysis: Analysis, query: Glm | Cox, parameters: int) -> None:
+        self._is_guarded = analysis.is_guarded
+        self._labels = [term_label(term) for term in query.terms]
+        # A model has no meaningful smaller version without a term that one of its interactions contains.
+        self._droppable = [
+            term_label(term)
+            for term in query.terms
+            if not (query.is_robust or any(set(term) < set(other) for other in query.terms))
+        ]
+        fits, (null, point) = len(self._droppable), sum_sizes(parameters, is_robust=False)
+        self.sizes = (Size(reals=fits * max(null.reals, point.reals), flags=fits * point.flags),)
+        self.sums_max = rounds_max(is_guarded=analysis.is_guarded)
+        if not query.terms:
+            raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
+        if self.sizes[0].reals > REALS_MAX:
+            raise AnalyticsError(
+                f"--anova would fit {fits} further models of up to {parameters} parameters, which is too much for one "
+                "query. Remove terms, or fit the model with and without a term, and compare their log-likelihoods."
+            )
+
+    def steps(self, fitted: Fitted) -> Steps[Result]:
+        objective, full = fitted.objective, fitted.fit
+        terms = np.array([column.term for column in objective.design.columns])
+        dropped = [] if objective.is_robust else self._droppable
+        fits = yield from _together([fit(objective, is_guarded=self._is_guarded, columns=terms != t) for t in dropped])
+        smaller = dict(zip(dropped, fits, strict=True))
+        tests = []
+        for label in self._labels:
+            columns = (terms == label) & full.kept
+            test = {"term": label, "df": int(columns.sum()), "wald": wald(fitted, columns), "lr": None, "lr_df": None}
+            if label in smaller:
+                # A column that the term made aliased can take its place.
+                test["lr_df"] = df = int(full.kept.sum() - smaller[label].kept.sum())
+                if df and smaller[label].estimates is not None and fitted.dispersion:
+                    test["lr"] = finite(max(smaller[label].loss - full.loss, 0) / fitted.dispersion)
+            tests.append(test)
+        return {"anova": tests}
+
+
+def wald(fitted: Fitted, columns: NDArray[np.bool_]) -> float | None:
+    """The chi-square statistic that these coefficients are all 0, unless one is infinite or their matrix singular."""
+    estimates, covariance, size = fitted.fit.estimates, fitted.fit.covariance, int(columns.sum())
+    if estimates is None or covariance is None or not size or not fitted.is_finite[columns].all():
+        return None
+    block = covariance[np.ix_(columns, columns)] * fitted.dispersion
+    root = orthonormalize(block, np.eye(size), np.sqrt(np.abs(np.diag(block))))
+    whitened = apply(root.transform.T, estimates[columns])
+    return finite(dot(whitened, whitened) if root.is_resolved and root.kept.all() else math.nan)
+
+
+def _together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
+    """Run procedures that sum no counts side by side, with one round for the next sum of each."""
+    results: dict[int, T] = {}
+    answers: dict[int, Totals | None] = dict.fromkeys(range(len(procedures)))
+    while True:
+        sums = {}
+        for at, answer in answers.items():
+            try:
+                sums[at] = next(procedures[at]) if answer is None else procedures[at].send(answer)
+            except StopIteration as stop:
+                results[at] = stop.value
+        if not sums:
+            return [results[at] for at in sorted(results)]
+        totals = yield _joined(list(sums.values()))
+        reals = np.split(totals.reals, np.cumsum([each.size.reals for each in sums.values()]))
+        flags = np.split(totals.flags, np.cumsum([each.size.flags for each in sums.values()]))
+        answers = {at: replace(totals, reals=reals[place], flags=flags[place]) for place, at in enumerate(sums)}
+
+
+def _joined(sums: Sequence[Sum]) -> Sum:
+    def local(frame: Frame) -> tuple[ArrayLike, ArrayLike]:
+        return (), np.concatenate([np.ravel(each.local(frame)[1]) for each in sums])
+
+    size = Size(reals=sum(each.size.reals for each in sums), flags=sum(each.size.flags for each in sums))
+    return Sum(size, local, lambda frame: np.concatenate([np.ravel(each.flags(frame)) for each in sums]))

@@ -1,0 +1,112 @@
+"""Linear combinations of coefficients, written with R's names for them. They are parsed, never evaluated as code.
+
+sum     = product {("+" | "-") product} ["=" "0"]
+product = factor {("*" | "/") factor}
+factor  = {"+" | "-"} (name | number | "(" sum ")")
+"""
+
+import math
+import re
+from collections.abc import Sequence
+from typing import Final, NoReturn
+
+import numpy as np
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.regression.algebra import Array, apply, dot
+from node.analytics.queries.regression.fitted import Fitted, finite
+from node.analytics.spec.names import listed
+from node.analytics.sums.procedure import Result
+
+_NUMBER: Final = re.compile(r"(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
+_NESTING_MAX: Final = 20
+
+
+def parse_contrast(text: str, names: Sequence[str]) -> Array:
+    """The multiple of each coefficient. Raises `AnalyticsError`."""
+    with np.errstate(all="ignore"):
+        return _Parser(text, names).parse()
+
+
+def estimate_contrast(text: str, fitted: Fitted) -> Result:
+    """A contrast with its standard error. It has neither if one of its coefficients has none."""
+    terms = fitted.terms()
+    multiples = parse_contrast(text, [term["name"] for term in terms])
+    used = np.flatnonzero(multiples)
+    if not fitted.is_finite[used].all():
+        return {"name": text, "estimate": None, "std_error": None}
+    multiples, estimates = multiples[used], np.array([terms[at]["estimate"] for at in used])
+    variance = dot(multiples, apply(fitted.covariance()[np.ix_(used, used)], multiples))
+    error = math.sqrt(max(variance, 0))
+    return {"name": text, "estimate": finite(dot(multiples, estimates)), "std_error": finite(error)}
+
+
+class _Parser:
+    """Each value is a vector: the coefficients' multiples, followed by a constant."""
+
+    def __init__(self, text: str, names: Sequence[str]) -> None:
+        self._text, self._rest, self._names = text, text.strip(), names
+
+    def parse(self) -> Array:
+        value = self._sum(0)
+        if self._rest and self._rest.replace(" ", "") not in ("=0", "==0"):
+            self._fail(f"expected +, -, * or / before {self._rest[:40]!r}")
+        if not np.isfinite(value).all():
+            self._fail("it divides by zero, or a number is too large")
+        if value[-1] or not value.any():
+            self._fail("it must be a sum of multiples of coefficients, without a constant")
+        return value[:-1]
+
+    def _sum(self, depth: int) -> Array:
+        value = self._product(depth)
+        while self._rest.startswith(("+", "-")):
+            value = value + self._product(depth)
+        return value
+
+    def _product(self, depth: int) -> Array:
+        value = self._factor(depth)
+        while self._rest.startswith(("*", "/")):
+            is_division = self._take(1) == "/"
+            other = self._factor(depth)
+            if other[:-1].any() and (is_division or value[:-1].any()):
+                self._fail("a coefficient can only be multiplied or divided by a number. An interaction is a:b")
+            value = value / other[-1] if is_division else value[-1] * other if other[:-1].any() else value * other[-1]
+        return value
+
+    def _factor(self, depth: int) -> Array:
+        value, sign = np.zeros(len(self._names) + 1), 1
+        while self._rest.startswith(("+", "-")):
+            sign *= -1 if self._take(1) == "-" else 1
+        if name := self._name():
+            value[self._names.index(name)] = 1
+        elif number := _NUMBER.match(self._rest):
+            value[-1] = float(self._take(number.end()))
+        elif self._rest.startswith("(") and depth < _NESTING_MAX:
+            self._take(1)
+            value = self._sum(depth + 1)
+            if self._take(1) != ")":
+                self._fail("a parenthesis is not closed")
+        else:
+            self._fail(
+                f"expected a coefficient at {self._rest[:40]!r}. A reference level has none, and neither has a level "
+                f"without rows. Choose from: {listed(self._names)}"
+            )
+        return sign * value
+
+    def _name(self) -> str | None:
+        """Names may contain operators, as `treatrIFN-g` does, so the longest one wins."""
+        spellings = {each: name for name in self._names for each in (name, f"`{name}`")}
+        for spelling in sorted(spellings, key=len, reverse=True):
+            if self._rest.startswith(spelling) and not re.match(r"[\w.:]", self._rest[len(spelling) :]):
+                if self._names.count(spellings[spelling]) > 1:
+                    self._fail(f"two coefficients are named {spelling}. Rename a column")
+                self._take(len(spelling))
+                return spellings[spelling]
+        return None
+
+    def _take(self, characters: int) -> str:
+        taken, self._rest = self._rest[:characters], self._rest[characters:].lstrip()
+        return taken
+
+    def _fail(self, problem: str) -> NoReturn:
+        raise AnalyticsError(f"In the contrast {self._text!r}, {problem}.")

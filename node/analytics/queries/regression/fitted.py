@@ -1,0 +1,76 @@
+"""A fitted model, and the interface of what a query can add to it."""
+
+import math
+from dataclasses import dataclass
+from typing import Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.newton import Fit, Objective
+from node.analytics.sums.procedure import Result, Size, Steps
+
+
+@dataclass(frozen=True, slots=True)
+class Fitted:
+    """A fit of the scaled design, with what turns it into R's."""
+
+    objective: Objective
+    fit: Fit
+    exponent: int = 0
+    """The outcome was divided by 2 to this power."""
+    dispersion: float = 1.0
+    """The factor of the fit's variances."""
+
+    @property
+    def is_finite(self) -> NDArray[np.bool_]:
+        """Which coefficients have an estimate."""
+        return self.fit.kept & ~self.fit.infinite & (self.fit.estimates is not None)
+
+    @property
+    def shifts(self) -> NDArray[np.intp]:
+        """Each coefficient is the fit's, times 2 to this power."""
+        design = self.objective.design
+        return np.array([self.exponent - design.exponent(column) for column in design.columns], np.intp)
+
+    def terms(self) -> list[Result]:
+        """The coefficients with their standard errors."""
+        fit, columns = self.fit, self.objective.design.columns
+        errors = None if fit.variances is None else np.sqrt(fit.variances * self.dispersion)
+
+        def unscaled(values: Array | None, at: int, shift: int) -> float | None:
+            return math.ldexp(values[at], shift) if values is not None and is_finite[at] else None
+
+        is_finite = self.is_finite
+        return [
+            {"name": column.name, "term": column.term}
+            | {"estimate": unscaled(fit.estimates, at, shift), "std_error": unscaled(errors, at, shift)}
+            for at, (column, shift) in enumerate(zip(columns, self.shifts.tolist(), strict=True))
+        ]
+
+    def covariance(self) -> Array:
+        """The coefficients' covariance matrix, with NaN for those without an estimate."""
+        assert self.fit.covariance is not None
+        matrix = np.ldexp(self.fit.covariance * self.dispersion, np.add.outer(self.shifts, self.shifts))
+        return np.where(np.logical_and.outer(self.is_finite, self.is_finite), matrix, np.nan)
+
+
+class Addition(Protocol):
+    """Further results of a model, such as tests. Its steps run only if the fit has estimates."""
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        """As in `Procedure`."""
+
+    @property
+    def sums_max(self) -> int:
+        """As in `Procedure`."""
+
+    def steps(self, fitted: Fitted) -> Steps[Result]:
+        """The keys to add to the result."""
+
+
+def finite(value: float) -> float | None:
+    """The value as JSON can hold it."""
+    return float(value) if math.isfinite(value) else None

@@ -1,0 +1,145 @@
+"""Inverse-probability weights from a logistic model of the treatment, and the balance of its covariates."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.design import column_values
+from node.analytics.queries.regression.fitted import Fitted, finite
+from node.analytics.queries.rules import is_small
+from node.analytics.spec.formula.levels import event_code, is_factor, level_labels
+from node.analytics.spec.plan import SITE
+from node.analytics.spec.regression import Glm
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps, reals
+
+_ARMS: Final = ("control", "treated")
+_MEANS: Final = tuple(f"{kind}_{arm}" for kind in ("mean", "weighted_mean") for arm in _ARMS)
+
+
+@dataclass(frozen=True, slots=True)
+class _Covariate:
+    """A number, or with a level the indicator of that level."""
+
+    column: str
+    level: int | None = None
+
+
+class Propensity:
+    """The weights are 1 / p for the treated and 1 / (1 - p) for the others, which estimates the average effect."""
+
+    def __init__(self, procedure: Procedure) -> None:
+        """`procedure` is that of the logistic model."""
+        self._procedure, self._analysis = procedure, procedure.analysis
+        assert isinstance(self._analysis.query, Glm)
+        self._query = self._analysis.query
+        self._covariates = list(dict.fromkeys(self._list_covariates()))
+        size = len(self._covariates)
+        self.sizes = (*procedure.sizes, Size(max(procedure.groups_max, 2 * size + 2)), Size(reals=2 * (3 + 2 * size)))
+        # Two counts of sites, the means and the variances.
+        self.sums_max = procedure.sums_max + 4
+
+    def weights(self, fitted: Fitted, frame: Frame) -> Array:
+        """Each row's weight."""
+        design, estimates = fitted.objective.design, fitted.fit.estimates
+        assert estimates is not None
+        predictor = np.concatenate([[], *(estimates @ design.matrix(frame, at) for at in design.chunks(frame.rows))])
+        return np.asarray(1 + np.exp(np.where(self._is_treated(frame), -predictor, predictor)))
+
+    def describe(self, fitted: Fitted) -> Steps[Result]:
+        """The model, each arm's effective sample size, and the balance before and after weighting."""
+        size = len(self._covariates)
+        if not (fitted.is_finite.any() and fitted.fit.loss > 1e-6):
+            raise AnalyticsError(
+                f"{', '.join(fitted.fit.diverging)} determine the treatment, so no weights can make the arms "
+                "comparable. Remove such a term from --ipw, or use only the rows in which both treatments occur."
+            )
+        yield from self._procedure.require_sites(2 * size + 2, self._group_rows)
+        sums = (yield from reals(2 * (3 + 2 * size), partial(self._sums, fitted))).reshape(2, -1)
+        rows, weight, squares = np.rint(sums[:, 0]), sums[:, 1], sums[:, 2]
+        means, weighted = sums[:, 3 : 3 + size] / rows[:, None], sums[:, 3 + size :] / weight[:, None]
+        deviations = (yield from reals(2 * size, partial(self._deviations, means))).reshape(2, -1)
+        is_hidden = is_small(rows, self._analysis.k).any()
+        groups = [
+            {"group": arm, "rows": None if is_hidden else int(count)}
+            | {"effective_rows": None if is_hidden else finite(total * total / square)}
+            for arm, count, total, square in zip(_ARMS, rows, weight, squares, strict=True)
+        ]
+        balance = [
+            self._balance(covariate, rows, means[:, at], weighted[:, at], deviations[:, at])
+            for at, covariate in enumerate(self._covariates)
+            if covariate.level is None or np.rint(means[:, at] * rows).any()
+        ]
+        model = {"terms": fitted.terms(), "diverging": list(fitted.fit.diverging), "groups": groups}
+        return {"ipw": model, "balance": balance}
+
+    def _balance(self, covariate: _Covariate, rows: Array, means: Array, weighted: Array, deviations: Array) -> Result:
+        """Both differences are divided by the pooled SD before weighting, as `cobalt::bal.tab` does."""
+        level, is_hidden = None, is_small(rows, self._analysis.k).any()
+        variances = deviations / (rows - 1)
+        if covariate.level is not None:
+            levels, counts = self._analysis.levels(covariate.column), np.rint(means * rows)
+            level = (levels if covariate.column == SITE else level_labels(levels))[covariate.level]
+            means = counts / rows
+            variances = means * (1 - means)
+            is_hidden |= is_small([counts, rows - counts], self._analysis.k).any()
+        spread = math.sqrt((variances[0] + variances[1]) / 2)
+        shown = [None if is_hidden else finite(each) for each in (*means, *weighted)]
+        smd, weighted_smd = (finite((each[1] - each[0]) / spread) if spread else None for each in (means, weighted))
+        record = {"variable": covariate.column, "level": level, **dict(zip(_MEANS, shown, strict=True))}
+        return record | {"smd": smd, "weighted_smd": weighted_smd}
+
+    def _list_covariates(self) -> Iterator[_Covariate]:
+        analysis = self._analysis
+        for variable in self._query.variables:
+            name = variable.column
+            levels = 0 if analysis.is_numeric(name) else len(analysis.levels(name))
+            if levels == 2:
+                yield _Covariate(name, 1)
+            elif is_factor(analysis.plan, variable):
+                yield from (_Covariate(name, level) for level in range(levels))
+            else:
+                yield _Covariate(name)
+
+    def _is_treated(self, frame: Frame) -> NDArray[np.bool_]:
+        return np.asarray(frame.codes[self._query.outcome] == event_code(self._analysis.plan, self._query))
+
+    def _values(self, frame: Frame, rows: NDArray[np.intp]) -> Iterator[Array]:
+        for each in self._covariates:
+            if each.level is None:
+                yield column_values(self._analysis, each.column, frame, rows)
+            else:
+                yield np.where(frame.codes[each.column][rows] == each.level, 1.0, 0.0)
+
+    def _arms(self, frame: Frame) -> list[NDArray[np.intp]]:
+        return [np.flatnonzero(self._is_treated(frame) == arm) for arm in (False, True)]
+
+    def _group_rows(self, frame: Frame) -> list[float]:
+        counts: list[float] = []
+        for rows in self._arms(frame):
+            pairs = zip(self._covariates, self._values(frame, rows), strict=True)
+            counts += [len(rows), *(0 if each.level is None else values.sum() for each, values in pairs)]
+        return counts
+
+    def _sums(self, fitted: Fitted, frame: Frame) -> list[float]:
+        sums: list[float] = []
+        weights = self.weights(fitted, frame)
+        for rows in self._arms(frame):
+            own = weights[rows]
+            sums += [len(rows), own.sum(), own @ own, *(values.sum() for values in self._values(frame, rows))]
+            sums += [values @ own for values in self._values(frame, rows)]
+        return sums
+
+    def _deviations(self, means: Array, frame: Frame) -> list[float]:
+        return [
+            np.square(values - mean).sum()
+            for rows, own in zip(self._arms(frame), means, strict=True)
+            for values, mean in zip(self._values(frame, rows), own, strict=True)
+        ]
