@@ -6,7 +6,7 @@ from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import SITE, Cohort, Plan
+from node.analytics.spec.plan import Cohort, Plan
 
 
 def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str], requested: str | None = None) -> str:
@@ -67,7 +67,7 @@ def complete_in(cohort: Cohort) -> set[str]:
 
 
 def _needed(plan: Plan, columns: Sequence[str], incomplete: Collection[str]) -> tuple[str, ...]:
-    return tuple(name for name in dict.fromkeys(columns) if name != SITE and plan.column(name) and name in incomplete)
+    return tuple(name for name in dict.fromkeys(columns) if name in incomplete and plan.column(name))
 
 
 def _amendment(where: Sequence[str], complete: Sequence[str]) -> str:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
+from node.analytics.data.deriving import with_formula_columns
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
@@ -33,12 +34,20 @@ def select_cohort(
 
     `site` is the index in `Analysis.sites`, and `kept` has the rows that the owner did not drop.
     """
+    plan, frame = with_formula_columns(plan, query, frame)
     mask = np.ones(frame.rows, np.bool_) if kept is None else kept
     exclusions = {DROPPED: int(np.count_nonzero(~mask))}
     for step in filters(plan, query):
         is_missing = step.reason == "missing"
         passes = frame.present(step.subject) if is_missing else _meets(plan, parse_condition(step.subject), frame)
         exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
+    for text in query.computed_columns:
+        if text in frame.numbers and np.isinf(frame.numbers[text][mask]).any():
+            raise Blocked(
+                Rule.DOMAIN,
+                f"{text} is infinite in some rows, such as after a division by 0 or log(0). Change it, or exclude "
+                "those rows with --where.",
+            )
     return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
 
 

@@ -14,6 +14,8 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.analytics.data.choices import NO_CHOICES, Choices, option
+from node.analytics.data.dates import day_numbers, placeholder_problem
+from node.analytics.data.deriving import check_derived, with_derived
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     is_marker,
@@ -123,6 +125,26 @@ class NumberReader:
                 f"{self.column.resolution:g}. To change the resolution, run: {_AMEND}"
             )
         return problems
+
+
+class DateReader(NumberReader):
+    """Collects a column of dates, as days since 1970."""
+
+    def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
+        cells = plain(stored)
+        self.values[start : start + len(rows)], invalid, coded = day_numbers(cells, self._codes)
+        self.coded += coded
+        if len(invalid) and self.first_text is None:
+            self.first_text = (int(rows[invalid[0]]), as_text(cells.take(invalid[:1]))[0].as_py() or str(cells.type))
+
+    def problems(self, k: int) -> list[str]:
+        if self.first_text is None:
+            return placeholder_problem(self.name, self.values)
+        row, text = self.first_text
+        return [
+            f"{self.name}: {text[:_SHOWN_CHARACTERS_MAX]!r} in row {row} is not a date such as 2024-01-31. Convert the "
+            f"column with `lepton data convert`, or if it means missing, pass {option('--missing', self.name, text)}"
+        ]
 
 
 class LevelReader:
@@ -269,17 +291,18 @@ def read_rows(
 ) -> SiteRows:
     """Read the plan's columns. Raises `TableError`, or `AnalyticsError` with every problem and its remedy."""
     rows, readers = read_columns(source, plan, choices, read_as)
-    problems = [_absent(name, source, plan) for name in plan.columns if name not in (*rows.names, *choices.omit)]
+    problems = [_absent(name, source, plan) for name in readers if name not in (*rows.names, *choices.omit)]
     for name, reader in readers.items():
         if isinstance(reader, NumberReader) or name not in choices.drop_undeclared:
             problems += reader.problems(plan.k)
     suspected = suspected_codes(readers, choices, read_as)
-    if problems:
+    frame, kept = _frame(plan, rows, readers, choices)
+    derived_problems, derived_notes = check_derived(plan, frame, kept, choices.omit)
+    if problems := problems or derived_problems:
         more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
         lines = [*problems[:PROBLEMS_MAX], *more, *describe_suspected(suspected)]
         raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *lines]))
-    frame, kept = _frame(rows, readers, choices)
-    notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader))]
+    notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader)), *derived_notes]
     if source.kind not in STATISTICAL_KINDS:
         notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
     return SiteRows(frame, kept, tuple(notes), suspected)
@@ -287,17 +310,17 @@ def read_rows(
 
 def read_unchecked(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> SiteRows:
     """Like `read_rows`, for a table that need not fit the plan. It is for comparisons only, never for queries."""
-    return SiteRows(*_frame(*read_columns(source, plan, choices, read_as), choices), ())
+    return SiteRows(*_frame(plan, *read_columns(source, plan, choices, read_as), choices), ())
 
 
-def _frame(rows: Rows, readers: Mapping[str, Reader], choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
+def _frame(plan: Plan, rows: Rows, readers: Mapping[str, Reader], choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
     """The columns, and the rows that the owner did not drop."""
     frame = Frame(
         rows.count,
         {name: reader.values for name, reader in readers.items() if isinstance(reader, NumberReader)},
         {name: reader.values for name, reader in readers.items() if isinstance(reader, LevelReader)},
     )
-    kept = np.ones(frame.rows, np.bool_)
+    frame, kept = with_derived(plan, frame, choices.omit), np.ones(frame.rows, np.bool_)
     for name in choices.drop_incomplete:
         kept &= frame.present(name)
     for name in frame.codes.keys() & choices.drop_undeclared:
@@ -311,7 +334,7 @@ def suspected_codes(readers: Mapping[str, Reader], choices: Choices, read_as: Re
     """The missing codes in the numeric columns that are neither declared nor confirmed as real."""
     codes: list[SuspectedCode] = []
     for name, reader in readers.items():
-        if isinstance(reader, NumberReader):
+        if isinstance(reader, NumberReader) and not reader.column.date:
             confirmed = [number for text in choices.real.get(name, ()) if (number := as_number(text)) is not None]
             real = {*confirmed, *read_as.real_in(name)}
             codes += find_missing_codes(name, reader.values, real=real, labelled=reader.nonresponses)
@@ -325,13 +348,16 @@ def describe_suspected(codes: Sequence[SuspectedCode]) -> list[str]:
 
 
 def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
-    """Read the plan's columns without judging them. An absent column is all missing."""
+    """Read the columns that are not derived, without judging them. An absent column is all missing."""
     for name in (*choices.missing, *choices.real, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
-    wanted = [name for name in plan.columns if name not in choices.omit]
+    if names := [name for name in (*choices.missing, *choices.real) if plan.columns[name].expression]:
+        raise AnalyticsError(f"{names[0]} is derived, so it has no missing codes: name those of its inputs")
+    stored = {name: column for name, column in plan.columns.items() if not column.expression}
+    wanted = [name for name in stored if name not in choices.omit]
     texts = {
         name: (*column.levels, *(code for code in column.missing if as_number(code) is not None))
-        for name, column in plan.columns.items()
+        for name, column in stored.items()
         if isinstance(column, CategoricalColumn)
     }
     checkboxes = [name for name in texts if plan.categorical(name).checkbox]
@@ -349,11 +375,12 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     require_readable(rows, source)
     readers: dict[str, Reader] = {}
     legacy: Legacy = "study" if read_as.is_legacy else None
-    for name, column in plan.columns.items():
+    for name, column in stored.items():
         codes = (*column.missing, *choices.missing.get(name, ()))
         if isinstance(column, NumericColumn):
             labelled, is_rounded = rows.nonresponses.get(name, ()), name in rows.rounded
-            readers[name] = NumberReader(name, column, codes, rows.count, labelled, legacy, is_rounded=is_rounded)
+            kind = DateReader if column.date else NumberReader
+            readers[name] = kind(name, column, codes, rows.count, labelled, legacy, is_rounded=is_rounded)
         else:
             readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}), legacy)
     start = 0

@@ -16,10 +16,12 @@ from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
+from node.analytics.data.deriving import isolating_derived, with_formula_columns
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.derived import with_dependents
 from node.analytics.spec.exclusions import filters
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
@@ -69,8 +71,10 @@ class Site:
         """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
         if plan.disclosure == "exact":
-            frame = select_cohort(plan, query, self.frame, site, row_sets.to_mask(self.kept, self.rows))
-            lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in self.choices.omit)
+            plan, frame = with_formula_columns(plan, query, self.frame, self.choices.omit)
+            frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows))
+            omitted = with_dependents(plan, self.choices.omit)
+            lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in omitted)
             return Selection(replace(frame, has_dropped=self.kept.bit_count() < self.rows or lacks_column), b"")
         declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
         rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
@@ -81,7 +85,8 @@ class Site:
             )
         frame = select_rows(plan, query, self.frame, row_sets.to_mask(rows, self.rows), site)
         # Whether a dropped row is in the cohort must not matter: a series of filters would reveal its values.
-        has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & {*self.choices.omit})
+        omitted = with_dependents(plan, self.choices.omit)
+        has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & omitted)
         return Selection(
             replace(frame, is_trimmed=rows != declared, has_dropped=has_dropped),
             row_sets.encode_record(Record(row_sets.digest(declared), plan.k, rows)),
@@ -115,7 +120,10 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
     incomplete = tuple(name for name, rows in missing.items() if rows)
     site = Site(plan, frame, choices, kept, missing, {}, incomplete, (*notes,), (*describe_suspected(table.suspected),))
-    return _check_cohorts(site, _decode(history), owners) if plan.disclosure == "guarded" else site
+    if plan.disclosure != "guarded":
+        return site
+    site = replace(site, problems=(*site.problems, *isolating_derived(plan, frame, table.kept, choices.omit)))
+    return _check_cohorts(site, _decode(history), owners)
 
 
 def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:

@@ -92,9 +92,17 @@ class Analysis:
             self.require_exact("--where", "the owners of a guarded study approve each cohort")
         for text in self.query.where:
             self.plan.check_condition(text)
+        for text in self.query.computed_columns:
+            self.require_exact(
+                f"{text} in a formula",
+                "an expression can single out a row. In a guarded study, the owners approve each one as a derived "
+                "column: `lepton study amend --derive 'NAME = EXPRESSION'`",
+            )
         for name in self.query.columns:
-            if name != SITE and name not in self.plan.columns:
+            if name not in (SITE, *self.query.computed_columns) and name not in self.plan.columns:
                 raise unknown("column", name, [*self.plan.columns, SITE])
+            if self.plan.is_date(name):
+                raise AnalyticsError(f"{name} is a date. Derive a duration from it: --derive 'days = END - START'.")
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)
 

@@ -18,6 +18,9 @@ class Column(inputs.Column):
     """A column. It is categorical if it has levels."""
 
     checkbox: bool = False
+    boundary_knots: tuple[float, ...] = ()
+    date: bool = False
+    expression: str = ""
     label: str = ""
     unit: str = ""
 
@@ -43,7 +46,19 @@ class Descriptive(inputs.Descriptive):
     where: tuple[str, ...] = ()
 
 
+class Variable(inputs.Variable):
+    """A column, a function of one, or an expression."""
+
+    knots: tuple[float, ...] = ()
+
+    @property
+    def label(self) -> str:
+        return self.column if self.transform in ("expression", "spline") else super().label
+
+
 class _Model(inputs._Regression):
+    terms: tuple[tuple[Variable, ...], ...] = ()
+    expressions: dict[str, tuple[str, ...]] = Field(default_factory=dict)
     where: tuple[str, ...] = ()
     robust: bool = False
     cluster: str | None = None
@@ -57,6 +72,12 @@ class _Model(inputs._Regression):
     def weighting_columns(self) -> tuple[str, ...]:
         return (*filter(None, (self.cluster, self.weights)), *(self.ipw.complete_columns if self.ipw else ()))
 
+    def unquoted(self, formula: str) -> str:
+        """A formula without backticks around its expressions."""
+        for text in self.expressions:
+            formula = formula.replace(inputs.quote(text), text)
+        return formula
+
     @property
     def cluster_term(self) -> str:
         return "" if self.cluster is None else f" + cluster({inputs.quote(self.cluster)})"
@@ -66,6 +87,7 @@ class Glm(_Model, inputs.Glm):
     """A generalized linear model."""
 
     kind: Literal["glm"] = "glm"
+    response: Variable
 
     @property
     def complete_columns(self) -> tuple[str, ...]:
@@ -73,7 +95,7 @@ class Glm(_Model, inputs.Glm):
 
     @property
     def formula(self) -> str:
-        return super().formula + self.cluster_term
+        return self.unquoted(super().formula) + self.cluster_term
 
 
 class Cox(_Model, inputs.Cox):
@@ -87,7 +109,7 @@ class Cox(_Model, inputs.Cox):
 
     @property
     def formula(self) -> str:
-        return super().formula + self.cluster_term
+        return self.unquoted(super().formula) + self.cluster_term
 
 
 Query: TypeAlias = Annotated[Descriptive | Validate | Glm | Cox, Field(discriminator="kind")]
@@ -109,5 +131,9 @@ class Analysis(inputs.Analysis):
 
 def read_analysis(plan: object, query: object, k: int | None = None) -> Analysis:
     """Parse a plan and a query. `k` overrides the plan's threshold. Raises `ValueError`."""
-    parsed = Plan.model_validate(plan)
-    return Analysis(parsed, _QUERY.validate_python(query), k or parsed.k)
+    parsed, asked = Plan.model_validate(plan), _QUERY.validate_python(query)
+    if isinstance(asked, _Model):
+        expressions = asked.expressions | (asked.ipw.expressions if asked.ipw else {})
+        columns = parsed.columns | {text: Column(levels=levels) for text, levels in expressions.items()}
+        parsed = parsed.model_copy(update={"columns": columns})
+    return Analysis(parsed, asked, k or parsed.k)

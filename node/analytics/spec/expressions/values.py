@@ -61,10 +61,12 @@ def number(data: ArrayLike, codes: Iterable[float] | None = None) -> Value:
 
 
 def logical(truth: ArrayLike, is_na: ArrayLike = False) -> Value:
+    """TRUE, FALSE or NA in each row."""
     return Value("logical", np.where(is_na, np.nan, truth), codes=(0.0, 1.0))
 
 
 def date(text: str) -> Value:
+    """A constant. Raises `AnalyticsError`."""
     try:
         day = datetime.date.fromisoformat(text if len(text) == len("YYYY-MM-DD") and "W" not in text else "")
     except ValueError:
