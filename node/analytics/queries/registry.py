@@ -1,6 +1,7 @@
 """Maps a query to its procedure."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
@@ -11,6 +12,7 @@ from node.analytics.queries.regression.cox import CoxProcedure
 from node.analytics.queries.regression.glm import GlmProcedure
 from node.analytics.queries.table1 import Table1Procedure
 from node.analytics.queries.validate import ValidateProcedure
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure
@@ -31,7 +33,8 @@ def procedure_for(analysis: Analysis) -> Procedure:
     """Validate a query against its plan. Raises `AnalyticsError`."""
     analysis.check_version()
     analysis.check_names()
-    return _PROCEDURES[analysis.query.kind](analysis)
+    plan = with_expressions(analysis.plan, analysis.query.computed_columns)
+    return _PROCEDURES[analysis.query.kind](replace(analysis, plan=plan))
 
 
 def computation_for(analysis: Analysis, *, own_cells: bool = False) -> Computation:

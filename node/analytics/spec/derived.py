@@ -11,9 +11,10 @@ from node.analytics.spec.expressions.syntax import Node, parse_expression
 from node.analytics.spec.expressions.values import arguments
 from node.analytics.spec.names import quote
 from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan, type_of
+from node.analytics.spec.regression import KNOTS_MAX
 
-KNOTS_MAX: Final = 20
 _COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column)
+_NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
 _NS: Final = "ns(x, knots = c(50, 65), Boundary.knots = c(30, 85))"
 
 
@@ -45,9 +46,6 @@ def parse_with_derived(fields: Mapping[str, Any]) -> Plan:
     except ValidationError:
         pass  # The plan's own validation names the key.
     return parse_plan({**fields, "columns": filled})
-
-
-_NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
 
 
 def parse_definitions(texts: Iterable[str]) -> dict[str, str]:
@@ -97,7 +95,10 @@ def with_expressions(plan: Plan, expressions: Collection[str]) -> Plan:
         fields = inferred_fields(plan.columns, source)
         if fields.get("date"):
             raise AnalyticsError(f"{source} is a date. Subtract another date to get days.")
-        added[text] = _COLUMN.validate_python(fields | ({} if "levels" in fields else {"exposure": True}))
+        try:
+            added[text] = _COLUMN.validate_python(fields | ({} if "levels" in fields else {"exposure": True}))
+        except ValidationError as error:
+            raise AnalyticsError(f"{source} has too many levels, or one that is empty or too long.") from error
     return plan.model_copy(update={"columns": plan.columns | added}) if added else plan
 
 

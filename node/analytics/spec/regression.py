@@ -7,18 +7,22 @@ from typing import Annotated, Final, Literal, TypeAlias
 from pydantic import AfterValidator, Field
 
 from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
 from node.analytics.spec.fields import Name, Strict, safe_text
-from node.analytics.spec.plan import SITE
+from node.analytics.spec.names import quote as quote
+from node.analytics.spec.plan import LEVELS_MAX, SITE
 
 TERMS_MAX: Final = 200
 DEGREE_MAX: Final = 3
+EXPRESSIONS_MAX: Final = 32
+KNOTS_MAX: Final = 20
 STRATA_COLUMNS_MAX: Final = 3
 CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
 
 Family: TypeAlias = Literal["gaussian", "binomial", "poisson"]
 Ties: TypeAlias = Literal["efron", "breslow"]
-Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor"]
+Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
 
 _LABELS: Final = {
     "none": "{}",
@@ -28,16 +32,7 @@ _LABELS: Final = {
     "cube": "I({}^3)",
     "factor": "factor({})",
 }
-_SYNTACTIC: Final = re.compile(r"(?:[^\W\d_]|\.(?!\d))[\w.]*")
 _LITERAL: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?|TRUE|FALSE")
-_RESERVED: Final = re.compile(r"if|else|repeat|while|function|for|in|next|break|TRUE|FALSE|NULL|Inf|NaN|NA")
-
-
-def quote(column: str) -> str:
-    """A column's name as R writes it in a formula."""
-    if _SYNTACTIC.fullmatch(column) and not _RESERVED.fullmatch(column):
-        return column
-    return "`" + column.replace("\\", "\\\\").replace("`", "\\`") + "`"
 
 
 def comparison(column: str, level: str | None) -> str:
@@ -48,16 +43,26 @@ def comparison(column: str, level: str | None) -> str:
     return f"{quote(column)} == {mark}{level}{mark}"
 
 
-class Variable(Strict):
-    """A column, or a function of one."""
+_Label: TypeAlias = Annotated[str, Field(min_length=1, max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
+_Levels: TypeAlias = Annotated[tuple[Name, ...], Field(max_length=LEVELS_MAX)]
 
-    column: Name
+
+class Variable(Strict):
+    """A column, a function of one, or one of the model's `expressions`."""
+
+    column: _Label
     transform: Transform = "none"
+    knots: tuple[float, ...] = Field(default=(), max_length=KNOTS_MAX + 2)
+    """A spline's knots, from one boundary knot to the other."""
+
+    @property
+    def is_computed(self) -> bool:
+        return self.transform in ("expression", "spline")
 
     @property
     def label(self) -> str:
         """R's name, such as `log(age)`."""
-        return _LABELS[self.transform].format(quote(self.column))
+        return self.column if self.is_computed else _LABELS[self.transform].format(quote(self.column))
 
     @property
     def power(self) -> int:
@@ -106,6 +111,18 @@ class Regression(BaseQuery):
         """Whether the standard errors are sandwich estimates, whatever the weights are."""
         return self.robust or self.cluster is not None or self.ipw is not None
 
+    expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
+    """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
+
+    @property
+    def computed_columns(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((*self.expressions, *(() if self.ipw is None else self.ipw.expressions))))
+
+    def _unquoted(self, formula: str) -> str:
+        for text in self.expressions:
+            formula = formula.replace(quote(text), text)
+        return formula
+
     @property
     def weighting_columns(self) -> tuple[str, ...]:
         """The columns of the clusters and the weights."""
@@ -152,7 +169,7 @@ class Glm(Regression):
     family: Family = "gaussian"
     response: Variable
     intercept: bool = True
-    exposure: Name | None = None
+    exposure: _Label | None = None
     """The column in `offset(log(column))`."""
 
     @property
@@ -170,18 +187,18 @@ class Glm(Regression):
         parts = [*([] if self.intercept else ["0"]), *map(term_label, self.terms)]
         offset = [] if self.exposure is None else [f"offset(log({quote(self.exposure)}))"]
         left = self.response.label if self.event_level is None else f"I({comparison(self.outcome, self.event_level)})"
-        return f"{left} ~ {' + '.join(parts + offset + self._cluster_terms) or '1'}"
+        return self._unquoted(f"{left} ~ {' + '.join(parts + offset + self._cluster_terms) or '1'}")
 
 
 class Cox(Regression):
     """A Cox proportional hazards model, stratified by site."""
 
     kind: Literal["cox"] = "cox"
-    start: Name | None = None
+    start: _Label | None = None
     """The time of entry. A row is at risk after it."""
-    time: Name
-    event: Name
-    strata: tuple[Name, ...] = Field(default=(), max_length=STRATA_COLUMNS_MAX)
+    time: _Label
+    event: _Label
+    strata: tuple[_Label, ...] = Field(default=(), max_length=STRATA_COLUMNS_MAX)
     """Columns that divide each site into further strata."""
     ties: Ties = "efron"
     ph_test: bool = False
@@ -201,4 +218,4 @@ class Cox(Regression):
         strata = f"strata({', '.join(['site', *map(quote, self.strata)])})"
         right = " + ".join([*map(term_label, self.terms), strata, *self._cluster_terms])
         times = ", ".join(map(quote, self.outcome_columns[:-1]))
-        return f"Surv({times}, {comparison(self.event, self.event_level)}) ~ {right}"
+        return self._unquoted(f"Surv({times}, {comparison(self.event, self.event_level)}) ~ {right}")

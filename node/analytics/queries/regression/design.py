@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.splines import natural_spline
 from node.analytics.spec.formula.levels import is_factor, is_logical, level_labels, level_numbers
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
@@ -32,7 +33,7 @@ class Column:
     name: str
     term: str
     parts: tuple[tuple[int, int | None], ...]
-    """Indices into the model's variables, each with the indicator's level, or with None for a number."""
+    """Indices into the model's variables, each with an indicator's level, a spline's function, or None for a number."""
 
 
 class Design:
@@ -74,13 +75,16 @@ class Design:
         sources = [
             frame.codes[variable.column][rows]
             if variable in self.levels
+            else natural_spline(base_values(self._analysis, variable, frame, rows), variable.knots)
+            if variable.knots
             else scaled_values(self._analysis, variable, frame, rows, exponent)
             for variable, exponent in zip(self._variables, self._exponents, strict=True)
         ]
         matrix = np.ones((len(self.columns), rows.stop - rows.start if isinstance(rows, slice) else len(rows)))
         for values, column in zip(matrix, self.columns, strict=True):
             for index, level in column.parts:
-                values *= sources[index] if level is None else sources[index] == level
+                source = sources[index]
+                values *= source if level is None else source[level] if source.ndim == 2 else source == level
         return matrix
 
     def exponent(self, column: Column) -> int:
@@ -90,7 +94,7 @@ class Design:
     def _order_levels(self, variable: Variable, present: Mapping[str, Sequence[int]] | None) -> list[int]:
         declared = self._analysis.levels(variable.column)
         # R drops a factor's empty levels, but a logical column always has both.
-        keeps_all = present is None or (variable.transform == "none" and is_logical(declared))
+        keeps_all = present is None or (variable.transform in ("none", "expression") and is_logical(declared))
         levels = range(len(declared)) if present is None or keeps_all else present[variable.column]
         return sorted(levels, key=lambda level: declared[level] != self._query.references.get(variable.column))
 
@@ -98,6 +102,9 @@ class Design:
         choices: list[list[tuple[str, int, int | None]]] = []
         for variable in term:
             index = self._variables.index(variable)
+            if variable.knots:
+                choices.append([(f"{variable.label}{at + 1}", index, at) for at in range(len(variable.knots) - 1)])
+                continue
             if variable not in self.levels:
                 choices.append([(variable.label, index, None)])
                 continue

@@ -4,20 +4,23 @@ import shlex
 from collections.abc import Sequence
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.formula.levels import declared_levels, has_event, is_factor, level_numbers
-from node.analytics.spec.formula.syntax import unknown_column
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan
 from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, comparison, quote, term_label
 
 
 def check_model(query: Glm | Cox, plan: Plan) -> None:
     """Raise `AnalyticsError` unless the plan permits the model."""
+    plan = with_expressions(plan, query.computed_columns)
     known = [*plan.columns, SITE]
     for name in (*query.columns, *query.references):
         if name not in known:
             raise AnalyticsError(unknown_column(name, known))
     check_terms(query.terms)
+    _check_expressions(query, plan)
     for variable in query.variables:
         _check_variable(variable, plan)
         if variable.column in query.outcome_columns and not (isinstance(query, Cox) and variable.column == query.start):
@@ -52,8 +55,26 @@ def check_terms(terms: Sequence[Term]) -> None:
         raise AnalyticsError("The model repeats a term or a variable, or has an interaction before a main effect.")
 
 
+def _check_expressions(query: Glm | Cox, plan: Plan) -> None:
+    """Reports trust what a query says about its expressions."""
+    others = (query.cluster, query.weights, *(query.strata if isinstance(query, Cox) else [query.exposure]))
+    splines = [text for text in query.expressions if parse_expression(text).is_call("ns")]
+    for text, levels in query.expressions.items():
+        if text in splines and text in (*query.outcome_columns, *others):
+            raise AnalyticsError(f"{text} has several columns, so it can only be a term on the right of the formula.")
+        if text not in query.columns or levels != declared_levels(plan, text):
+            raise AnalyticsError(f"The model does not use {text}, or misstates its levels.")
+    for variable in (*query.variables, *([query.response] if isinstance(query, Glm) else [])):
+        name = variable.column
+        expected = (name in query.expressions, name in splines, spline_knots(plan, name) if name in splines else ())
+        if (variable.is_computed, variable.transform == "spline", variable.knots) != expected:
+            raise AnalyticsError(f"The model misstates the kind or the knots of {name}.")
+
+
 def _check_variable(variable: Variable, plan: Plan) -> None:
     name = variable.column
+    if variable.is_computed:
+        return
     if isinstance(plan.columns.get(name), NumericColumn):
         if variable.transform == "factor":
             raise AnalyticsError(
@@ -69,11 +90,12 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     _check_variable(response, plan)
     if not (query.terms or query.intercept):
         raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
-    if query.event_level is not None and response.transform != "none":
+    transform = "none" if response.transform == "expression" else response.transform
+    if query.event_level is not None and transform != "none":
         raise AnalyticsError(f"{response.label} cannot be compared with a level. Use the plain column.")
     if query.family == "binomial":
         _require_event(plan, query)
-    if response.transform not in {"gaussian": ("none", "log", "sqrt"), "binomial": ("none", "factor")}.get(
+    if transform not in {"gaussian": ("none", "log", "sqrt"), "binomial": ("none", "factor")}.get(
         query.family, ("none",)
     ):
         raise AnalyticsError(f"A {query.family} model cannot have the outcome {response.label}. Use the plain column.")
@@ -140,6 +162,8 @@ def _outcome_levels(plan: Plan, name: str) -> tuple[str, ...]:
     if name == SITE:
         raise AnalyticsError("site cannot be the outcome. Choose another column.")
     if not (levels := declared_levels(plan, name)):
+        if name in plan.columns and plan.columns[name].expression:
+            raise AnalyticsError(f"An event needs levels, but {name} is a number. Write a condition, such as x > 0.")
         raise AnalyticsError(
             f"An event needs levels, but {name} is numeric. Choose another column. If it holds a few codes, declare "
             f"them with {_level_command(name)}, repeating the option for each."

@@ -4,11 +4,13 @@ from collections.abc import Mapping
 from typing import TypeVar, cast, get_args
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
-from node.analytics.spec.formula.syntax import Formula, parse_formula, unknown_column
+from node.analytics.spec.formula.syntax import Formula, parse_formula
+from node.analytics.spec.names import unknown_column
 from node.analytics.spec.plan import SITE, Plan
-from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties
+from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties, Variable
 
 _Model = TypeVar("_Model", Glm, Cox)
 
@@ -27,7 +29,7 @@ def glm_query(
         raise AnalyticsError(
             f"There is no family {family}. Choose gaussian, binomial (logistic regression) or poisson."
         )
-    parsed = _parse(formula, plan)
+    parsed, plan = _parse(formula, plan)
     if parsed.response is None:
         raise AnalyticsError("Surv() is the outcome of a Cox model. Use `lepton stats cox`.")
     if parsed.strata:
@@ -43,6 +45,7 @@ def glm_query(
         cluster=parsed.cluster,
         event_level=_event_level(plan, parsed.response.column, parsed.event_level),
         references=_declared(references or {}, plan),
+        expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )
     check_model(query, plan)
     return query
@@ -60,7 +63,7 @@ def cox_query(
     """The query for a formula such as `Surv(time, event) ~ age + strata(sex)`. Raises `AnalyticsError`."""
     if ties not in get_args(Ties):
         raise AnalyticsError(f"There is no method {ties} for ties. Choose efron or breslow.")
-    parsed = _parse(formula, plan)
+    parsed, plan = _parse(formula, plan)
     strata = tuple(name for name in dict.fromkeys(parsed.strata) if name != SITE)
     if not parsed.survival:
         raise AnalyticsError("The outcome of a Cox model is Surv(time, event) or Surv(start, stop, event).")
@@ -89,6 +92,7 @@ def cox_query(
         cluster=parsed.cluster,
         ties=cast(Ties, ties),
         references=_declared(references or {}, plan),
+        expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )
     check_model(query, plan)
     return query
@@ -105,10 +109,17 @@ def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options
     return query
 
 
-def _parse(formula: str, plan: Plan) -> Formula:
+def _parse(formula: str, plan: Plan) -> tuple[Formula, Plan]:
+    """The formula with its splines' knots, and the plan with its expressions."""
+
+    def with_knots(variable: Variable) -> Variable:
+        is_spline = variable.transform == "spline"
+        return variable.model_copy(update={"knots": spline_knots(plan, variable.column)}) if is_spline else variable
+
     parsed = parse_formula(formula, [*plan.columns, SITE])
     check_terms(parsed.terms)
-    return parsed
+    parsed.terms = tuple(tuple(map(with_knots, term)) for term in parsed.terms)
+    return parsed, with_expressions(plan, parsed.expressions)
 
 
 def _event_level(plan: Plan, name: str, text: str | None) -> str | None:

@@ -1,12 +1,15 @@
 """Parses a formula into terms, by R's rules. The text is never evaluated.
 
-formula     = (variable | event | "Surv(" names "," event ")") "~" sum
+formula     = (event | expression | "Surv(" expressions "," (event | expression) ")") "~" sum
 event       = name ["==" level] | ["I"] "(" name "==" level ")"
 sum         = ["+" | "-"] product {("+" | "-") product}
 product     = interaction {"*" interaction}
 interaction = power {":" power}
 power       = atom ["^" integer]
-atom        = "0" | "1" | "(" sum ")" | variable | "strata(" names ")" | "offset(log(" name "))" | "cluster(" name ")"
+atom        = "0" | "1" | "(" sum ")" | name | call | special
+special     = "strata(" expressions ")" | "offset(log(" expression "))" | "cluster(" name ")"
+
+`spec/expressions/syntax.py` parses the expressions and calls.
 """
 
 import re
@@ -15,18 +18,16 @@ from dataclasses import dataclass, field
 from typing import Final, NoReturn, TypeAlias
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.names import closest, listed
+from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, Parser
+from node.analytics.spec.names import pointing_at, unknown_column
 from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transform, Variable, quote
 
 FORMULA_LENGTH_MAX: Final = 10_000
 _NESTING_MAX: Final = 20
-_EXCERPT_MARGIN: Final = 50
 _TOKEN: Final = re.compile(r"""`(?:[^`\\]|\\.)*`|==\s*(?:"[^"]+"|'[^']+'|-?[\w.]+)|%\w*%|\*\*|[\w.]+|\S""")
 _FUNCTIONS: Final[dict[str, Transform]] = {"log": "log", "sqrt": "sqrt", "factor": "factor"}
 _POWERS: Final[dict[str, Transform]] = {"2": "square", "3": "cube"}
-_DERIVE: Final = "To use another expression, add it to each site's data as a column, and amend the study."
-_COMPARISON: Final = "Only the outcome can be a comparison, and only with one level, as in status == 2."
-_CURVE: Final = "For a curve, write x + I(x^2) + I(x^3)."
 _MIXED: Final = "Random effects are not supported. Add site as a fixed effect, or cluster(id) for repeated rows."
 _REMEDIES: Final = {
     "/": "Write a/b as a + a:b.",
@@ -35,16 +36,12 @@ _REMEDIES: Final = {
     "|": _MIXED,
     "`": "Close the name with another backtick.",
     **dict.fromkeys(("'", '"'), "Put a name with spaces in backticks, such as `blood pressure`."),
-    **dict.fromkeys(("=", "<", ">", "!"), f"{_COMPARISON} To select rows, use a cohort. {_DERIVE}"),
+    **dict.fromkeys(("=", "<", ">", "!"), "Put a comparison in I(), as in I(age >= 65). To select rows, use a cohort."),
 }
 _FUNCTION_REMEDIES: Final = {
-    **dict.fromkeys(("poly", "ns", "bs", "rcs", "s", "pspline"), _CURVE),
-    **dict.fromkeys(("as.factor", "C", "ordered", "as.character"), "Write factor(x)."),
-    **dict.fromkeys(("log2", "log10", "ln"), "Write log(x), the natural logarithm."),
+    **REMEDIES,
     "frailty": _MIXED,
     "relevel": "Choose the reference level with --ref COLUMN=LEVEL.",
-    "log1p": "For a column with zeros, write sqrt(x).",
-    "scale": "Use the column itself, and multiply its estimate by the SD from `lepton stats table1`.",
     "interaction": "Write a:b.",
     "cbind": "The outcome is one column, with one row per subject.",
     "Surv": "Surv() belongs on the left of a Cox model: lepton stats cox 'Surv(time, event) ~ x'.",
@@ -65,6 +62,8 @@ class Formula:
     exposure: str | None = None
     cluster: str | None = None
     strata: list[str] = field(default_factory=list)
+    expressions: dict[str, Node] = field(default_factory=dict)
+    """The names above that are not columns."""
 
 
 def parse_formula(text: str, columns: Sequence[str]) -> Formula:
@@ -72,13 +71,6 @@ def parse_formula(text: str, columns: Sequence[str]) -> Formula:
     if len(text) > FORMULA_LENGTH_MAX:
         raise AnalyticsError(f"The formula is longer than {FORMULA_LENGTH_MAX:,} characters. Use fewer terms.")
     return _Parser(text, columns).parse()
-
-
-def unknown_column(name: str, columns: Sequence[str]) -> str:
-    """The message for a name that is no column."""
-    close = closest(name, columns)
-    advice = f"Did you mean {quote(close)}?" if close else f"Choose from: {listed(columns)}."
-    return f"The study has no column {name}. {advice}"
 
 
 class _Parser:
@@ -103,25 +95,30 @@ class _Parser:
         elif column := self._comparison():
             formula.response = Variable(column=column)
         else:
-            formula.response = self._variable()
+            if self._peek(1) == "+":
+                self._fail("A formula has one outcome. For a sum of columns, write I(a + b).", 1)
+            formula.response = self._classified(self._expression())
         self._expect("~", "A formula has one outcome, as in: outcome ~ age + sex.")
         terms = self._sum()
         self._expect("", "Join terms with +, * or :.")
         # R orders terms by their number of variables, and a term's variables by their first mention.
         formula.terms = tuple(tuple(sorted(term, key=self._order.__getitem__)) for term in sorted(terms, key=len))
+        variables = (formula.response, *(variable for term in formula.terms for variable in term))
+        used = {*(each.column for each in variables if each), *formula.survival, *formula.strata, formula.exposure}
+        formula.expressions = {text: node for text, node in formula.expressions.items() if text in used}
         return formula
 
     def _survival(self) -> tuple[str, ...]:
         start, self._at = self._at, self._at + 2
         advice = (
-            "Write Surv(time, event) or Surv(start, stop, event), with plain columns. "
+            "Write Surv(time, event) or Surv(start, stop, event), without argument names. "
             "The event is the column's second level, or the one that you name, as in Surv(time, status == 2)."
         )
         if self._peek(1) == "=":
             self._fail(advice)
-        names = [self._name(advice)]
+        names = [self._named(self._expression())]
         while self._formula.event_level is None and self._accept(","):
-            names.append(self._comparison() or self._name(advice))
+            names.append(self._comparison() or self._named(self._expression()))
         if not self._accept(")"):
             self._fail(advice)
         if len(names) not in (2, 3):
@@ -131,13 +128,16 @@ class _Parser:
     def _comparison(self) -> str | None:
         """If an outcome such as `status == 2` is next, record its level and return its column."""
         opening = 2 if (self._peek(), self._peek(1)) == ("I", "(") else int(self._peek() == "(")
-        if not self._peek(opening + 1).startswith("=="):
+        following = self._peek(opening + 2)
+        is_whole = (
+            following == ")" and self._peek(opening + 3) in ("~", ")") if opening else following in ("~", ")", ",")
+        )
+        if not (self._peek(opening + 1).startswith("==") and is_whole):
             return None
         self._at += opening
         column, level = self._name(), self._take()[2:].strip()
         self._formula.event_level = level[1:-1] if level[0] in "\"'" else level
-        if opening:
-            self._expect(")", f"Close the parenthesis. {_COMPARISON}")
+        self._at += bool(opening)
         return column
 
     def _sum(self) -> _Terms:
@@ -225,50 +225,66 @@ class _Parser:
         self._specials.append(start)
         self._at += 2
         if function == "strata":
-            self._formula.strata += self._names("strata() takes plain columns, separated by commas.")
+            self._formula.strata.append(self._named(self._expression()))
+            while self._accept(","):
+                self._formula.strata.append(self._named(self._expression()))
+            self._expect(")", "strata() takes columns, separated by commas.")
             return
         if function == "cluster":
             advice = "A model can have one cluster(), with one plain column."
-            names = self._names(advice)
-            if len(names) > 1 or self._formula.cluster is not None:
+            if self._formula.cluster is not None:
                 self._fail(advice, start)
-            self._formula.cluster = names[0]
+            self._formula.cluster = self._name(advice)
+            self._expect(")", advice)
             return
         advice = "A model can have one offset, the logarithm of an exposure: offset(log(column))."
         if self._formula.exposure is not None or (self._peek(), self._peek(1)) != ("log", "("):
             self._fail(advice, start)
-        self._formula.exposure = self._variable().column
+        self._at += 2
+        self._formula.exposure = self._named(self._expression())
+        self._expect(")", advice)
         self._expect(")", advice)
 
     def _variable(self) -> Variable:
         if self._peek(1) != "(" or not _is_name(self._peek()):
             return Variable(column=self._name())
-        function = self._peek()
-        if function != "I" and function not in _FUNCTIONS:
-            remedy = _FUNCTION_REMEDIES.get(function, f"Use log, sqrt, factor, I(x^2) or I(x^3). {_DERIVE}")
-            self._fail(f"{function}() is not supported here. {remedy}")
-        self._at += 2
-        advice = {
-            "I": f"I() takes a square or a cube, such as I(x^2). For a product, write a:b. {_DERIVE}",
-            "factor": "factor() takes one column. Choose its reference level with --ref COLUMN=LEVEL.",
-            "log": f"log() takes one column. For a column with zeros, write sqrt(x). {_DERIVE}",
-            "sqrt": f"sqrt() takes one column. {_DERIVE}",
-        }[function]
-        column = self._name(advice)
-        if function == "I" and not (self._accept("^") and self._peek() in _POWERS):
-            self._fail(advice)
-        transform = _POWERS[self._take()] if function == "I" else _FUNCTIONS[function]
-        if not self._accept(")"):
-            self._fail(advice if self._peek() else "Close the parenthesis.")
-        return Variable(column=column, transform=transform)
+        return self._classified(self._expression(only_call=True))
 
-    def _names(self, advice: str) -> tuple[str, ...]:
-        names = [self._name(advice)]
-        while self._accept(","):
-            names.append(self._name(advice))
-        if not self._accept(")"):
-            self._fail(advice)
-        return tuple(names)
+    def _expression(self, *, only_call: bool = False) -> Node:
+        """Hand over to the parser of expressions, which has its own tokens."""
+        function = self._peek()
+        if _is_name(function) and self._peek(1) == "(" and function not in (*FUNCTIONS, "ns"):
+            remedy = _FUNCTION_REMEDIES.get(function, "Use I(), log(), sqrt(), factor(), cut() or ns().")
+            self._fail(f"{function}() is not supported here. {remedy}")
+        start = self._tokens[self._at][1] if function else len(self._text)
+        parser = Parser(self._text, start, self._columns)
+        node = parser.operand() if only_call else parser.expression()
+        rest = [(match[0], match.start()) for match in _TOKEN.finditer(self._text, parser.end)]
+        self._tokens[self._at :] = [(self._text[start : parser.end], start), *rest]
+        self._at += 1
+        return node
+
+    def _named(self, node: Node) -> str:
+        """The name of a column, or of the expression that stands for one."""
+        if node.kind == "column":
+            return node.name
+        if len(text := str(node)) > CHARACTERS_MAX:
+            self._fail(f"The expression has over {CHARACTERS_MAX} characters. Make it a derived column.", self._at - 1)
+        self._formula.expressions[text] = node
+        return text
+
+    def _classified(self, node: Node) -> Variable:
+        """The functions that guarded studies permit have a transform of their own."""
+        if node.kind == "column":
+            return Variable(column=node.name)
+        inner = node.operands[0] if node.keywords == ("",) else node
+        if node.is_call(*_FUNCTIONS) and inner.kind == "column":
+            return Variable(column=inner.name, transform=_FUNCTIONS[node.name])
+        if node.is_call("I") and (inner.kind, inner.name) == ("operator", "^"):
+            base, power = inner.operands
+            if base.kind == "column" and str(power) in _POWERS:
+                return Variable(column=base.name, transform=_POWERS[power.name])
+        return Variable(column=self._named(node), transform="spline" if node.is_call("ns") else "expression")
 
     def _name(self, advice: str = "") -> str:
         token = self._peek()
@@ -280,10 +296,7 @@ class _Parser:
             self._fail(advice or f"Expected a column, but found {token or 'the end'}. {_REMEDIES.get(token, '')}")
         name = re.sub(r"\\(.)", r"\1", token[1:-1]) if token[0] == "`" else token
         if name not in self._columns:
-            rest = self._text[self._tokens[self._at][1] :]
-            if unquoted := [column for column in self._columns if rest.startswith(column) and len(column) > len(name)]:
-                self._fail(f"Write this name in backticks: {quote(max(unquoted, key=len))}.")
-            self._fail(unknown_column(name, self._columns))
+            self._fail(unknown_column(name, self._columns, self._text[self._tokens[self._at][1] :]))
         self._at += 1
         return name
 
@@ -308,9 +321,7 @@ class _Parser:
     def _fail(self, message: str, at: int | None = None) -> NoReturn:
         at = self._at if at is None else at
         token, position = self._tokens[at] if at < len(self._tokens) else (" ", len(self._text))
-        first = max(0, position - _EXCERPT_MARGIN)
-        excerpt = self._text[first : position + len(token) + _EXCERPT_MARGIN]
-        raise AnalyticsError(f"{message.strip()}\n  {excerpt}\n  {' ' * (position - first)}{'^' * len(token)}")
+        raise AnalyticsError(pointing_at(message, self._text, position, len(token)))
 
 
 def _is_name(token: str) -> bool:
