@@ -204,7 +204,7 @@ class KaplanMeierProcedure(SurvivalProcedure):
         if self.analysis.version == 1:
             return result
         method = "bounds" if self.own_cells else "intervals"
-        return result | {"method": method, "merged": True, "round_times": self._grid[rounded].tolist()}
+        return result | {"method": method, "round_times": self._grid[rounded].tolist()}
 
     @property
     def _sums_limits(self) -> bool:

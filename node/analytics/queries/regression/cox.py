@@ -16,6 +16,7 @@ from node.analytics.queries.regression.fitted import Fitted
 from node.analytics.queries.regression.glm import GlmProcedure
 from node.analytics.queries.regression.model import Census, ModelProcedure
 from node.analytics.queries.regression.newton import NullSums, Objective, PointSums, fit
+from node.analytics.queries.regression.proportional_hazards import ProportionalHazardsTest
 from node.analytics.queries.regression.risk_sets import RiskSets
 from node.analytics.queries.regression.sampling import Meat, equal_weights
 from node.analytics.spec.formula.levels import event_code
@@ -32,6 +33,9 @@ class CoxProcedure(ModelProcedure):
         assert isinstance(analysis.query, Cox)
         self._query = analysis.query
         super().__init__(analysis, self._query, GlmProcedure)
+        if self._query.ph_test:
+            strata, is_efron = partial(_strata, analysis, self._query), self._query.ties == "efron"
+            self._additions.append(ProportionalHazardsTest(analysis, self._parameters_max, strata, is_efron=is_efron))
 
     def _fit(self, census: Census) -> Steps[Fitted]:
         if not round(census.totals[0]):

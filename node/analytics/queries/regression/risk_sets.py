@@ -55,6 +55,7 @@ class RiskSets:
         self._ties = np.diff(firsts, append=len(self._events))
         """The number of events at each time that has any."""
         self._firsts = firsts
+        self.event_times: Array = times[order[self._events]]
         self._time = np.repeat(np.arange(len(firsts)), self._ties)
         """Each event's index among those times."""
         self._before, self._after = self._events[firsts], self._events[firsts] + self._ties
@@ -68,15 +69,24 @@ class RiskSets:
         return self._rows[self._events[np.repeat(at_risk > 1, self._ties)]]
 
     def evaluate(
-        self, predictor: Array, columns: Callable[[NDArray[np.intp]], Array], chunks: Iterable[slice], *, efron: bool
+        self,
+        predictor: Array,
+        columns: Callable[[NDArray[np.intp]], Array],
+        chunks: Iterable[slice],
+        *,
+        efron: bool,
+        scales: Array | float = 1.0,
     ) -> PartialLikelihood:
-        """`columns` gives the transposed design matrix of some rows, and `chunks` divides the stream."""
+        """`columns` gives the transposed design matrix of some rows, and `chunks` divides the stream.
+
+        `scales` multiplies the part of each of the `event_times` in the score and the information.
+        """
         at = self._hazards(predictor, efron=efron)
-        expected = at.risks * self._accumulate(at, at.tied_weights)
+        expected = at.risks * self._accumulate(at, at.tied_weights * scales)
         residuals = -expected
-        residuals[self._events] += self._weights[self._events]
+        residuals[self._events] += self._weights[self._events] * scales
         pairs = at.on_all**2, at.on_all * at.on_survivors, at.on_survivors**2
-        products = np.array([np.bincount(self._time, at.tied_weights * each) for each in pairs])
+        products = np.array([np.bincount(self._time, at.tied_weights * scales * each) for each in pairs])
         score, information = self._derivatives(columns, chunks, at.risks, expected, residuals, products)
         logs = self._weights[self._events] * at.predictor[self._events] + at.tied_weights * np.log(at.inverse)
         return PartialLikelihood(float(-2 * logs.sum()), score, information)
@@ -144,5 +154,5 @@ class RiskSets:
                 means += (at_risk * mixed + survivors * neither) @ survivors.T
         information = moments - means
         # What remains of a column that is constant within every risk set is rounding error.
-        varies = ~(np.abs(np.diag(information)) <= 1e-12 * np.diag(moments))
+        varies = ~(np.abs(np.diag(information)) <= 1e-12 * np.abs(np.diag(moments)))
         return score * varies, information * np.multiply.outer(varies, varies)

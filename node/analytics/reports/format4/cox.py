@@ -9,6 +9,7 @@ from node.analytics.reports.format1.numbers import fixed, p_value
 from node.analytics.reports.format1.regression import describe_event, finite
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.format4.inputs import Analysis, Cox, Result
+from node.analytics.reports.format4.proportional_hazards import with_ph_test
 from node.analytics.reports.format4.regression import describe_errors, extend_report, for_format1, is_robust, rank
 
 
@@ -35,4 +36,4 @@ def report(result: Result, analysis: Analysis) -> Report:
         json[key] = {"statistic": statistic, "df": df, "p": p}
         facts[label] = f"{fixed(statistic, 2)} on {df} df, " + f"p = {p_value(p)}".replace("= <", "< ")
     base = replace(base, facts=tuple(facts.items()), warnings=warnings, json=base.json | json)
-    return extend_report(base, result, analysis, cox._STYLE.divergence)
+    return with_ph_test(extend_report(base, result, analysis, cox._STYLE.divergence), result)

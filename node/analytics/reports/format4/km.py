@@ -12,6 +12,7 @@ from node.analytics.reports.format1.km import COARSE_GRID_POINTS, NOT_REACHED, _
 from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number, p_value, plain, text_cell
 from node.analytics.reports.format1.remedies import option
 from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.format4.build import REMEDY
 from node.analytics.reports.format4.inputs import Analysis, Descriptive, Result
 from node.analytics.reports.format4.render.survival import Line, Panel, SurvivalFigure
 from node.analytics.reports.format4.survival_curves import Curve, Step, exact_curves
@@ -261,7 +262,8 @@ def _resolution(result: Result, method: str, gaps: Sequence[float]) -> str:
     where = " at each site" if result["is_merged_by_site"] else ""
     return (
         f"{text}. Events and censorings are each merged{where} into steps of at least {result['rows_per_step']} rows. "
-        "A value that the steps don't determine is withheld (*). Numbers at risk are approximate"
+        "A value that the steps don't determine is withheld (*). Numbers at risk are approximate. "
+        f"{REMEDY}"
     )
 
 

@@ -47,7 +47,7 @@ class Curve:
         steps = self.steps
         later, done = bisect_left(steps, time, key=_time), bisect_right(steps, time, key=_time)
         start = float(self.cause is None)
-        step = steps[done - 1] if done else Step(0.0, 0, 0, 0, start, 0.0, start or None, start or None)
+        step = steps[done - 1] if done else Step(0.0, 0, 0, 0, start, 0.0, start, start)
         if later == len(steps) and steps[-1].censored:
             return Step(time, 0)
         return replace(step, time=time, at_risk=steps[later].at_risk if later < len(steps) else 0, events=0, censored=0)
@@ -67,7 +67,7 @@ def exact_curves(group: dict[str, Any], causes: Sequence[str] | None) -> list[Cu
                 factor = math.exp(Z_95 * error / value)
                 steps.append(Step(time, rows, count, left, value, error, value / factor, min(1.0, value * factor)))
             else:
-                steps.append(Step(time, rows, count, left, 0.0, None if cause is None else 0.0))
+                steps.append(Step(time, rows, count, left, 0.0, *([] if cause is None else [0.0, 0.0, 0.0])))
         curves.append(Curve(tuple(steps), _medians(steps) if cause is None else (), cause))
     return curves
 

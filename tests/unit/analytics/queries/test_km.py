@@ -18,6 +18,8 @@ from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.queries.rules import exclusion
 from node.analytics.queries.survival_steps import merge_steps
 from node.analytics.reports.build import build_report
+from node.analytics.reports.format1 import build as format1
+from node.analytics.reports.format1.inputs import read_analysis
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import as_text, render
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan, parse_plan
@@ -71,6 +73,14 @@ def km(*rows: ArrayLike, rules: bool = True, **options: Any) -> Report:
     return build_report(run_locally(analysis, frames, rules=rules), analysis)
 
 
+def km_1(*rows: ArrayLike, **options: Any) -> Report:
+    """Query version 1 in page format 1, which show the merged steps as a curve."""
+    analysis, frames = study(*rows, **options)
+    result = run_locally(replace(analysis, version=1), frames)
+    plan, query = (each.model_dump(exclude_defaults=True) for each in (analysis.plan, analysis.query))
+    return format1.build_report(result, read_analysis(plan, {"kind": "km", **query}), ())
+
+
 def rows_of(times: list[int], events: list[int], censored: list[int]) -> tuple[ArrayLike, ArrayLike]:
     return np.repeat(times * 2, events + censored), np.repeat([1, 0], [sum(events), sum(censored)])
 
@@ -99,7 +109,7 @@ def test_unmerged_curve_equals_survfit() -> None:
     ],
 )
 def test_bands_and_medians_equal_survfit_on_the_published_steps(name: str, steps: Any) -> None:
-    assert_equals_r(km(*rows_of(*steps)).json["groups"][0], R[name])
+    assert_equals_r(km_1(*rows_of(*steps)).json["groups"][0], R[name])
 
 
 def test_log_rank_uses_the_grid_before_merging() -> None:
@@ -125,7 +135,7 @@ def test_groups_that_are_sites_are_tested_on_their_steps() -> None:
 
 
 def test_merged_curve_stays_near_the_exact_curve() -> None:
-    group, exact = km(by="arm").json["groups"][0], R["arm_0"]
+    group, exact = km_1(by="arm").json["groups"][0], R["arm_0"]
 
     times, curve = [step["time"] for step in group["steps"]], [1, *(step["survival"] for step in group["steps"])]
     gaps = np.array(curve)[np.searchsorted(times, exact["time"], "right")] - exact["survival"]
@@ -138,55 +148,55 @@ def test_merged_curve_stays_near_the_exact_curve() -> None:
 def test_the_step_that_reaches_one_half_is_at_the_exact_median() -> None:
     times = [*range(1, 11), 20, 40, 60, 80, 100, *range(101, 107)]
 
-    group = km(times, np.ones(21)).json["groups"][0]
+    group = km_1(times, np.ones(21)).json["groups"][0]
 
     assert counts_of(group) == [(3, 5, 0), (8, 5, 0), (20, 5, 0), (103, 6, 0)]
     assert group["median"] == np.median(times)
 
 
 def test_steps_are_at_the_median_of_their_rows() -> None:
-    report = km([1, 2, 3, 4, 50, 51, 52, 53, 54, 55, 99, *range(100, 120)], [1] * 11 + [0] * 20)
+    report = km_1([1, 2, 3, 4, 50, 51, 52, 53, 54, 55, 99, *range(100, 120)], [1] * 11 + [0] * 20)
 
     censored = [(time, 0, 5) for time in (102, 107, 112, 117)]
     assert counts_of(report.json["groups"][0]) == [(3, 5, 0), (53, 6, 0), *censored]
 
 
 def test_merging_does_not_make_the_curve_fall_to_zero() -> None:
-    group = km([*range(1, 21), 16, 16, 17, 17, 30], [1] * 20 + [0] * 5).json["groups"][0]
+    group = km_1([*range(1, 21), 16, 16, 17, 17, 30], [1] * 20 + [0] * 5).json["groups"][0]
 
     assert counts_of(group)[-1] == (18, 5, 5)
 
 
 def test_times_on_the_grid_are_reported_as_exact() -> None:
     assert dict(km(rules=False).facts)["Resolution"] == "no time needed rounding"
-    assert km(TIME + 0.5, rules=False).json["time_resolution"] == 1
+    assert (km().json["time_resolution"], km(TIME + 0.5).json["time_resolution"]) == (0, 1)
 
 
 def test_events_round_up_and_censorings_round_to_the_nearest_grid_point() -> None:
     times = np.repeat([0, 0.01, 0.1 + 0.2, 0.14, 0.16], 5)
 
-    report = km(times, np.repeat([1, 1, 1, 0, 0], 5), grid=(0.1, 0.2, 0.3, 0.4))
+    report = km_1(times, np.repeat([1, 1, 1, 0, 0], 5), grid=(0.1, 0.2, 0.3, 0.4))
 
     assert counts_of(report.json["groups"][0]) == [(0, 5, 0), (0.1, 5, 5), (0.2, 0, 5), (0.3, 5, 0)]
     assert "Time resolution 0.1. Steps of at least 5 rows" in getattr(report.figure, "caption", "")
 
 
 def test_events_beyond_the_grid_are_censored_at_its_end() -> None:
-    report = km(*rows_of([10, 500], [10, 6], [0, 5]))
+    report = km_1(*rows_of([10, 500], [10, 6], [0, 5]))
 
     assert counts_of(report.json["groups"][0]) == [(10, 10, 0), (199, 0, 11)]
     assert any("--time-grid time=" in warning for warning in report.warnings)
 
 
 def test_one_event_beyond_the_grid_is_not_the_difference_to_the_total() -> None:
-    group = km(*rows_of([10, 500], [10, 1], [0, 5])).json["groups"][0]
+    group = km_1(*rows_of([10, 500], [10, 1], [0, 5])).json["groups"][0]
 
     assert (counts_of(group), group["events"], group["events_beyond_grid"]) == ([(10, 11, 0), (199, 0, 5)], 11, 0)
 
 
 @pytest.mark.parametrize("sites", [1, 3])
 def test_few_censorings_give_the_same_result_whatever_their_number(sites: int) -> None:
-    first, second = (km(*rows_of([10, 20], [20, 10 - n], [0, n]), sites=sites) for n in (1, 4))
+    first, second = (km_1(*rows_of([10, 20], [20, 10 - n], [0, n]), sites=sites) for n in (1, 4))
 
     assert first.json == second.json
     assert counts_of(first.json["groups"][0]) == [(10, 20, 0), (20, 5, 5)]
@@ -279,7 +289,7 @@ def test_a_status_that_is_rare_everywhere_names_the_cohort_without_it(sites: int
 
 @pytest.mark.parametrize(("sites", "is_marked"), [(2, True), (3, False)])
 def test_medians_of_steps_that_each_site_merged_are_marked(sites: int, is_marked: bool) -> None:
-    report = km(sites=sites)
+    report = km_1(sites=sites)
 
     assert ("approximate median" in report.tables[0].header) == is_marked
     assert any("differ from R's" in warning for warning in report.warnings) == is_marked
@@ -350,10 +360,13 @@ def test_times_that_contradict_the_counts_are_rejected() -> None:
     assert state.rule == INCONSISTENT
 
 
-def test_the_result_has_the_same_bits_on_every_machine() -> None:
-    result = json.dumps(run_locally(*study(by="arm")), sort_keys=True)
+@pytest.mark.parametrize(("version", "digest"), [(1, "0be8bfcde1eec71d"), (2, "f504dc3b8737a050")])
+def test_the_result_has_the_same_bits_on_every_machine(version: int, digest: str) -> None:
+    analysis, frames = study(by="arm")
 
-    assert hashlib.sha256(result.encode()).hexdigest()[:16] == "0be8bfcde1eec71d"
+    result = json.dumps(run_locally(replace(analysis, version=version), frames), sort_keys=True)
+
+    assert hashlib.sha256(result.encode()).hexdigest()[:16] == digest
 
 
 def test_the_steps_are_saved_but_not_printed() -> None:

@@ -1,0 +1,101 @@
+"""The score test of proportional hazards (Grambsch and Therneau 1994), as in R's `cox.zph(transform = "log")`.
+
+It asks whether adding a term's products with log(time) would improve the fit. That takes one more sum at the
+estimates: the score and the information, with each event weighted by a power of its log(time).
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.queries.regression.algebra import (
+    Array,
+    apply,
+    dot,
+    from_triangle,
+    orthonormalize,
+    to_triangle,
+    triangle_size,
+)
+from node.analytics.queries.regression.design import Design
+from node.analytics.queries.regression.fitted import Fitted
+from node.analytics.queries.regression.risk_sets import RiskSets
+from node.analytics.spec.query import Analysis
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Size, Steps, Sum
+
+GLOBAL: Final = "GLOBAL"
+_POWERS: Final = 3
+
+Strata: TypeAlias = Callable[[Frame, Array], Iterable[tuple[NDArray[np.intp], RiskSets]]]
+"""Given a site's rows and their weights: the rows and the risk sets of each stratum that has an event."""
+
+
+class ProportionalHazardsTest:
+    """Adds `ph_test`: a record for each term and one for all, or None if an event's time has no logarithm."""
+
+    sums_max = 1
+
+    def __init__(self, analysis: Analysis, parameters_max: int, strata: Strata, *, is_efron: bool) -> None:
+        analysis.require_exact("--ph-test", "its sums weight each event by its time, which no rule limits")
+        self.sizes, self._strata, self._is_efron = (_size(parameters_max),), strata, is_efron
+
+    def steps(self, fitted: Fitted) -> Steps[Result]:
+        def has_early_event(frame: Frame) -> list[bool]:
+            strata = self._strata(frame, fitted.objective.sampling.weights(frame))
+            return [any(risk_sets.event_times.min() <= 0 for _, risk_sets in strata)]
+
+        columns = fitted.objective.design.columns
+        terms = [columns[at].term for at in np.flatnonzero(fitted.is_finite)]
+        if not (size := len(terms)):
+            return {"ph_test": []}
+        totals = yield Sum(_size(size), lambda frame: ((), self._sums(fitted, frame)), has_early_event)
+        if totals.flags[0]:
+            return {"ph_test": None}
+        scores, triangles = np.hsplit(totals.reals.reshape(_POWERS, -1), [size])
+        plain, mixed, timed = (from_triangle(each, size) for each in triangles)
+        score, information = scores[:2].ravel(), np.block([[plain, mixed], [mixed, timed]])
+        added = [(term, [at for at in range(size) if terms[at] == term]) for term in dict.fromkeys(terms)]
+        records = []
+        for term, own in (*added, (GLOBAL, list(range(size)))):
+            used = [*range(size), *(size + at for at in own)]
+            statistic = _statistic(score[used], information[np.ix_(used, used)])
+            records.append({"term": term, "chi_square": statistic, "df": len(own)})
+        return {"ph_test": records}
+
+    def _sums(self, fitted: Fitted, frame: Frame) -> Array:
+        objective, estimates, used = fitted.objective, fitted.fit.estimates, fitted.is_finite
+        assert estimates is not None
+        design, total = objective.design, np.zeros(_size(int(used.sum())).reals).reshape(_POWERS, -1)
+        for rows, risk_sets in self._strata(frame, objective.sampling.weights(frame)):
+            predictor = np.concatenate([estimates @ design.matrix(frame, rows[at]) for at in design.chunks(len(rows))])
+            columns = partial(_columns, design, frame, rows, used)
+            logs = np.log(np.where(risk_sets.event_times > 0, risk_sets.event_times, 1))
+            for power, sums in enumerate(total):
+                chunks = design.chunks(len(risk_sets))
+                part = risk_sets.evaluate(predictor, columns, chunks, efron=self._is_efron, scales=logs**power)
+                sums += np.append(part.score, to_triangle(part.information))
+        return total
+
+
+def _size(parameters: int) -> Size:
+    return Size(reals=_POWERS * (parameters + triangle_size(parameters)), flags=1)
+
+
+def _columns(
+    design: Design, frame: Frame, rows: NDArray[np.intp], used: NDArray[np.bool_], at: NDArray[np.intp]
+) -> Array:
+    """The baseline hazard absorbs any constant. Subtracting a row keeps digits."""
+    return (design.matrix(frame, rows[at]) - design.matrix(frame, rows[:1]))[used]
+
+
+def _statistic(score: Array, information: Array) -> float | None:
+    """None if the information is singular, such as when all events that a column affects are at one time."""
+    root = orthonormalize(information, np.eye(len(score)), np.sqrt(np.abs(np.diag(information))))
+    if not (root.is_resolved and root.kept.all()):
+        return None
+    whitened = apply(root.transform.T, score)
+    return dot(whitened, whitened)
