@@ -16,7 +16,7 @@ from node.analytics.reports.build import build_report
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import SITE, Cohort, Plan
+from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.api.errors import InvalidArgument
@@ -111,7 +111,8 @@ class LocalStats(Queries):
 
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> tuple[Plan, Sequence[str]]:
         """The plan, and notes on the columns that a Table 1 of all columns lacks."""
-        uses = request.uses([*column_names(source, self._read_as), SITE])
+        known = [*column_names(source, self._read_as), SITE]
+        uses, cluster = request.uses(known), request.cluster(known)
         # A missing code must not become a level.
         read_as = with_missing_codes(source, self._read_as, self._choices)
         names = [name for name in {**uses, **self._choices.missing, **self._choices.real} if name != SITE]
@@ -119,6 +120,9 @@ class LocalStats(Queries):
         for name in uses:
             if name in draft.left_out:
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
-        query = request.query(draft.plan)
+        plan = draft.plan
+        if cluster is not None and cluster not in (*uses, SITE):
+            plan = plan.model_copy(update={"columns": plan.columns | {cluster: NumericColumn(identifier=True)}})
+        query = request.query(plan)
         wants_all = isinstance(query, Table1) and not uses.keys() >= set(query.variables)
-        return draft.plan, [f"left out {name!r}: {why}" for name, why in draft.left_out.items() if wants_all]
+        return plan, [f"left out {name!r}: {why}" for name, why in draft.left_out.items() if wants_all]

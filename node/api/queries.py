@@ -38,7 +38,9 @@ class Queries(ABC):
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
         def build(plan: Plan) -> Table1:
-            return Table1(variables=names or tuple(name for name in plan.columns if name != by), by=by)
+            return Table1(
+                variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)), by=by
+            )
 
         return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)
 
@@ -96,6 +98,7 @@ class Queries(ABC):
         """
         references = _as_text(ref)
         request = model_request(
+            formula,
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
             formula_columns(formula, references, is_binary=family == "binomial"),
             weights=weights,
@@ -175,6 +178,7 @@ class Queries(ABC):
         """
         references = _as_text(ref)
         request = model_request(
+            formula,
             lambda plan: cox_query(formula, plan, ties=ties, event_level=_level(event_level), references=references),
             formula_columns(formula, references),
             robust=robust,

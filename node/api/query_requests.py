@@ -25,6 +25,8 @@ class QueryRequest:
     build: Callable[[Plan], Query]
     uses: Uses
     where: tuple[str, ...] = ()
+    cluster: Callable[[Sequence[str]], str | None] = lambda _: None
+    """Given a file's column names: the one in `cluster()`."""
 
     def filtered(self, where: Sequence[str]) -> "QueryRequest":
         """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
@@ -42,7 +44,7 @@ class QueryRequest:
 
 
 def model_request(
-    build: Callable[[Plan], Any], uses: Uses, *, weights: str | None, ipw: str | None, **options: Any
+    formula: str, build: Callable[[Plan], Any], uses: Uses, *, weights: str | None, ipw: str | None, **options: Any
 ) -> QueryRequest:
     """The request for a regression, with the options that `with_options` takes."""
     if isinstance(options["contrasts"], str):
@@ -53,7 +55,11 @@ def model_request(
         parts += [] if ipw is None else [formula_columns(ipw, {}, is_binary=True)(names)]
         return {name: any(part.get(name) for part in parts) for each in parts for name in each}
 
-    return QueryRequest(lambda plan: with_options(build(plan), plan, weights=weights, ipw=ipw, **options), all_uses)
+    return QueryRequest(
+        lambda plan: with_options(build(plan), plan, weights=weights, ipw=ipw, **options),
+        all_uses,
+        cluster=lambda names: parse_formula(formula, names).cluster,
+    )
 
 
 def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
@@ -76,7 +82,6 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
             *(response if is_binary or parsed.event_level else ()),
         ]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
-        others += filter(None, [parsed.cluster])
         return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
 
     return uses

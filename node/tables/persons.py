@@ -58,11 +58,22 @@ def find_person_column(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> Pe
 
 def person_column_in(table: Any) -> PersonColumn | None:
     """The person ids of a `pyarrow.Table`; None if it has none, or only one row per person."""
+    column = _person_ids(table)
+    return column if column and column.persons < column.rows else None
+
+
+def person_id_in(table: Any) -> str | None:
+    """The name of a table's column of person ids, whether or not they repeat."""
+    column = _person_ids(table)
+    return None if column is None else column.name
+
+
+def _person_ids(table: Any) -> PersonColumn | None:
     for name in _candidates(table.column_names):
         ids = as_text(plain(table[name].combine_chunks())).drop_null()
         persons = pc.count_distinct(ids).as_py()
         if _are_ids(name, ids, persons):
-            return PersonColumn(name, persons, len(ids), table.num_rows - len(ids)) if persons < len(ids) else None
+            return PersonColumn(name, persons, len(ids), table.num_rows - len(ids))
     return None
 
 

@@ -93,5 +93,7 @@ def _describe(column: NumericColumn | CategoricalColumn, translate: Translations
             yield translate("time grid {values}", values=", ".join(points))
         if column.exposure:
             yield translate("exposure")
+        if column.identifier:
+            yield translate("an identifier, only for cluster()")
     if column.missing:
         yield translate("missing codes {values}", values=", ".join(column.missing))

@@ -153,7 +153,9 @@ def fit_to_data(
         if isinstance(reader, LevelReader) and reader.undeclared:
             plan = _with_levels_of(plan, reader, notes)
         # The drafting site may have had no values.
-        if isinstance(reader, NumberReader) and not reader.column.cuts:
+        if isinstance(reader, NumberReader) and not (
+            reader.column.cuts or reader.column.identifier or reader.column.date
+        ):
             is_suspected = np.isin(reader.values, [code.value for code in suspected if code.column == name])
             if cuts := cut_points(reader.values[~is_suspected], plan.k):
                 plan = _changed(plan, name, cuts=cuts)

@@ -68,7 +68,7 @@ from node.tables.matcher import cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
-from node.tables.persons import person_column_in
+from node.tables.persons import person_column_in, person_id_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
@@ -158,10 +158,10 @@ def draft_plan(
 
 def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
     rows, table, entries = _read(source, read_as, lambda column: _exact(column, k, read_as.real_in(column.info.name)))
+    if (name := person_id_in(table)) and is_name(name):
+        entries[name] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
     person = person_column_in(table)
-    if person and is_name(person.name) and not len(parse_numbers(widened(table[person.name].combine_chunks()))[1]):
-        entries[person.name] = _Entry(NumericColumn(), f"it identifies persons, for cluster({person.name}) in models")
-    draft = _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k)))
+    draft = _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)))
     return replace(draft, plan=draft.plan.model_copy(update={"disclosure": "exact"}))
 
 

@@ -1,12 +1,38 @@
-"""Warns about a table with several rows per person."""
+"""Tables with several rows per person: the warning about them, and the keys that stand for their ids."""
 
+import hashlib
+from collections import Counter
+from collections.abc import Collection
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.data.values import is_marker
 from node.tables import PersonColumn
+from node.tables.matcher import cell_texts
 
 
-def person_notes(column: PersonColumn | None, k: int) -> tuple[str, ...]:
+def identifier_keys(cells: Any, codes: Collection[str], coded: Counter[str]) -> NDArray[np.float64]:
+    """A 53-bit hash of each id's text, or NaN if it is missing. `coded` counts the rows with each missing code."""
+    keys = np.full(len(cells), np.nan)
+    for row, cell in enumerate(cell_texts(cells)):
+        if (text := (cell or "").strip()) in codes:
+            coded[text] += 1
+        elif text and not is_marker(text):
+            keys[row] = int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) >> 11
+    return keys
+
+
+def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False) -> tuple[str, ...]:
     """A warning for the owner if a person id repeats."""
     if column is None:
         return ()
+    if is_exact:
+        return (
+            f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows, so k = {k} rows "
+            "may be one person. Tables and curves count rows, and a model's standard errors need cluster() of the id",
+        )
     return (
         f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows. The disclosure rules "
         f"count rows, so k = {k} rows may be one person, and standard errors and p-values assume independent rows. "

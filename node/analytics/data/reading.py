@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.dates import day_numbers, placeholder_problem
 from node.analytics.data.deriving import check_derived, with_derived
+from node.analytics.data.persons import identifier_keys
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     is_marker,
@@ -25,7 +26,7 @@ from node.analytics.data.values import (
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import LISTED_MAX, closest, listed
-from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan
+from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn, Plan, is_identifier
 from node.analytics.sums.frame import MISSING_CODE, Frame
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables import (
@@ -125,6 +126,13 @@ class NumberReader:
                 f"{self.column.resolution:g}. To change the resolution, run: {_AMEND}"
             )
         return problems
+
+
+class IdentifierReader(NumberReader):
+    """Collects a column of ids, as keys that can only be compared."""
+
+    def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
+        self.values[start : start + len(rows)] = identifier_keys(plain(stored), self._codes, self.coded)
 
 
 class DateReader(NumberReader):
@@ -334,7 +342,7 @@ def suspected_codes(readers: Mapping[str, Reader], choices: Choices, read_as: Re
     """The missing codes in the numeric columns that are neither declared nor confirmed as real."""
     codes: list[SuspectedCode] = []
     for name, reader in readers.items():
-        if isinstance(reader, NumberReader) and not reader.column.date:
+        if isinstance(reader, NumberReader) and not isinstance(reader, DateReader | IdentifierReader):
             confirmed = [number for text in choices.real.get(name, ()) if (number := as_number(text)) is not None]
             real = {*confirmed, *read_as.real_in(name)}
             codes += find_missing_codes(name, reader.values, real=real, labelled=reader.nonresponses)
@@ -362,6 +370,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     }
     checkboxes = [name for name in texts if plan.categorical(name).checkbox]
     texts |= dict.fromkeys(checkboxes, UNKNOWN_MARKERS)
+    texts |= {name: () for name in stored if is_identifier(stored[name])}
     if source.kind in STATISTICAL_KINDS:
         # Only the file's reader sees both the codes and their labels.
         read_as = with_missing_codes(source, read_as, choices)
@@ -379,7 +388,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
         codes = (*column.missing, *choices.missing.get(name, ()))
         if isinstance(column, NumericColumn):
             labelled, is_rounded = rows.nonresponses.get(name, ()), name in rows.rounded
-            kind = DateReader if column.date else NumberReader
+            kind = DateReader if column.date else IdentifierReader if column.identifier else NumberReader
             readers[name] = kind(name, column, codes, rows.count, labelled, legacy, is_rounded=is_rounded)
         else:
             readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}), legacy)

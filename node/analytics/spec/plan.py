@@ -96,6 +96,8 @@ class NumericColumn(Strict):
     """The default boundary knots of `ns()`. Without them, those are the first and the last of `cuts`."""
     date: StrictBool = False
     """Whether it has dates. Queries cannot use those, but derived columns can."""
+    identifier: StrictBool = False
+    """Whether it has ids, as text or numbers. Only `cluster()` can use it, and no result shows them."""
     expression: _Expression = ""
     """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
 
@@ -103,6 +105,8 @@ class NumericColumn(Strict):
     def _check(self) -> Self:
         if len(self.boundary_knots) == 1:
             raise ValueError("boundary_knots must be two numbers")
+        if self.identifier and (others := self.model_dump(exclude_defaults=True).keys() - {"identifier", "missing"}):
+            raise ValueError(f"an identifier can only have missing codes: remove {min(others)}")
         if self.time_grid and self.time_grid[0] < 0:
             raise ValueError("time_grid must not have negative times")
         return self
@@ -133,6 +137,17 @@ class CategoricalColumn(Strict):
 Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind")]
 
 
+def is_identifier(column: Column | None) -> bool:
+    """Whether only `cluster()` can use the column."""
+    return isinstance(column, NumericColumn) and column.identifier
+
+
+def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
+    """Raise `AnalyticsError` if the column has ids."""
+    if is_identifier(columns.get(name)):
+        raise AnalyticsError(f"{name!r} is an identifier, so only cluster() in a model can use it")
+
+
 def column_value(column: Column, data: Array) -> Value:
     """A column as R reads it, given its numbers or the indices of its levels."""
     if isinstance(column, NumericColumn):
@@ -152,6 +167,7 @@ def type_of(columns: Mapping[str, Column], node: Node) -> Value:
             raise AnalyticsError(f"An expression cannot use `{SITE}`. In a formula, write an interaction with it.")
         if name not in columns:
             raise AnalyticsError(unknown_column(name, list(columns)))
+        reject_identifier(columns, name)
         return column_value(columns[name], np.empty(0))
 
     return Evaluator(read).value(node)
@@ -268,6 +284,10 @@ class Plan(Strict):
                 raise ValueError(f"columns.{name}: {error}") from error
             known[name] = column
 
+    def is_variable(self, name: str) -> bool:
+        """Whether a query can describe the column."""
+        return not (self.is_date(name) or is_identifier(self.columns.get(name)))
+
     def is_date(self, name: str) -> bool:
         column = self.columns.get(name)
         return isinstance(column, NumericColumn) and column.date
@@ -275,6 +295,8 @@ class Plan(Strict):
     def check_condition(self, text: str) -> None:
         """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
+        for name in condition.columns:
+            reject_identifier(self.columns, name)
         if self.is_date(condition.column) != self.is_date(condition.other or ""):
             raise AnalyticsError(
                 "a condition can compare a date only with another date column: derive a column such as "

@@ -10,7 +10,7 @@ from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.names import unknown
-from node.analytics.spec.plan import SITE, NumericColumn, Plan
+from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import Cox, Glm
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
@@ -103,6 +103,9 @@ class Analysis:
                 raise unknown("column", name, [*self.plan.columns, SITE])
             if self.plan.is_date(name):
                 raise AnalyticsError(f"{name} is a date. Derive a duration from it: --derive 'days = END - START'.")
+        is_model = isinstance(self.query, Glm | Cox)
+        for name in (self.query.model_copy(update={"cluster": None}) if is_model else self.query).columns:
+            reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)
 

@@ -62,7 +62,9 @@ class Worker:
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
         if request.again:
             source, read_as = file_source(Path(request.table.path)), parse_read_as(request.table.read_as)
-            notes += person_notes(find_person_column(source, read_as), site.plan.k)
+            notes += person_notes(
+                find_person_column(source, read_as), site.plan.k, is_exact=site.plan.disclosure == "exact"
+            )
         return Loaded(
             rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems
         ), ()

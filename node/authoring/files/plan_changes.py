@@ -63,6 +63,8 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
         yield f"levels {_listed(column.levels)}"
         if column.checkbox:
             yield "checkbox (an empty cell means no)"
+    elif column.identifier:
+        yield "an identifier, only for cluster()"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
