@@ -63,7 +63,12 @@ def connect(
 
 
 def local_stats(
-    data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
+    data: Path | str,
+    *,
+    read_as: Sequence[str] = (),
+    missing: Sequence[str] = (),
+    real: Sequence[str] = (),
+    derive: Sequence[str] = (),
 ) -> Any:
     """Return the queries of `member.stats` for a local file. They need no member, and no disclosure rule applies.
 
@@ -72,13 +77,16 @@ def local_stats(
         read_as: Overrides for parsing it, like the `--read-as` option.
         missing: Its missing codes, each as `COLUMN=CODE`.
         real: Values that only look like missing codes, each as `COLUMN=VALUE`.
+        derive: Columns to compute, such as `bmi = weight / (height / 100)^2`.
 
     Example::
 
         lepton.local_stats("rows.csv").glm("disease ~ age + sex", family="binomial")
     """
     return blocking(
-        Member("lepton").stats.on_file(Path(data).expanduser().absolute(), read_as=read_as, missing=missing, real=real)
+        Member("lepton").stats.on_file(
+            Path(data).expanduser().absolute(), read_as=read_as, missing=missing, real=real, derive=derive
+        )
     )
 
 

@@ -70,7 +70,7 @@ _AMENDMENTS = {
     "study": StudyId,
     "text": StudyText,
     **dict.fromkeys(("without", "where", "complete", "levels", "numeric", "missing"), Texts),
-    **dict.fromkeys(("cuts", "time_grids", "exposures"), Texts),
+    **dict.fromkeys(("cuts", "time_grids", "exposures", "derive", "dates"), Texts),
     "cohort": Text | None,
     "k": Number | None,
     "disclosure": Text | None,

@@ -39,7 +39,11 @@ class Queries(ABC):
 
         def build(plan: Plan) -> Table1:
             return Table1(
-                variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)), by=by
+                variables=names
+                or tuple(
+                    name for name in plan.columns if name != by and not plan.is_date(name) and plan.is_variable(name)
+                ),
+                by=by,
             )
 
         return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)

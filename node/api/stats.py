@@ -65,13 +65,19 @@ class Stats(Queries):
         return Stats(self._session, wait_s)
 
     def on_file(
-        self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
+        self,
+        data: Path | str,
+        *,
+        read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
+        derive: Sequence[str] = (),
     ) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
         from node.api.local_stats import LocalStats
 
-        return LocalStats(self._session, Path(data), read_as, missing, real)
+        return LocalStats(self._session, Path(data), read_as, missing, real, derive)
 
     async def list(self, study: str = "") -> builtins.list[QuerySummary]:
         """List a study's most recent queries, newest first."""

@@ -232,6 +232,8 @@ class Studies:
         cuts: Sequence[str] = (),
         time_grids: Sequence[str] = (),
         exposures: Sequence[str] = (),
+        derive: Sequence[str] = (),
+        dates: Sequence[str] = (),
         k: int | None = None,
         disclosure: str | None = None,
     ) -> Outcome:
@@ -254,6 +256,8 @@ class Studies:
             cuts: New cut points, each as `COLUMN=18,40,65` or `COLUMN=FROM:TO:STEP`.
             time_grids: New survival times, in the same form.
             exposures: Columns to permit in `offset(log(column))`.
+            derive: Columns to compute, each as `NAME = EXPRESSION`. See docs/derived-columns.md.
+            dates: Date columns to add, which `derive` can use.
             k: The smallest number of rows in a cell or cohort, at least 3.
             disclosure: `guarded` or `exact`. Owners must accept a change to `exact`.
         """
@@ -272,7 +276,9 @@ class Studies:
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
         amend_plan = partial(amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
-        plan = await run_in_thread(partial(amend_plan, base.plan, k=k, disclosure=disclosure))
+        plan = await run_in_thread(
+            partial(amend_plan, base.plan, k=k, disclosure=disclosure, derive=derive, dates=dates)
+        )
         notes: Sequence[str] = ()
         if data is not None:
             async with find_data(session, data) as path:

@@ -49,6 +49,10 @@ Real = Annotated[
         metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
     ),
 ]
+Derive = Annotated[
+    list[str] | None,
+    typer.Option(metavar="NAME=EXPRESSION", help="With --data: a column such as 'old = age >= 65'. May be repeated."),
+]
 Out = Annotated[
     list[Path] | None,
     typer.Option(
@@ -83,13 +87,20 @@ class _Source:
     data: Path | None
     missing: Sequence[str] | None
     real: Sequence[str] | None
+    derive: Sequence[str] | None
     read_as: Sequence[str] | None
 
     def queries(self, member: Member) -> "Queries":
         if self.data is not None:
             return member.stats.on_file(
-                self.data, read_as=self.read_as or (), missing=self.missing or (), real=self.real or ()
+                self.data,
+                read_as=self.read_as or (),
+                missing=self.missing or (),
+                real=self.real or (),
+                derive=self.derive or (),
             )
+        if self.derive:
+            raise InvalidArgument("--derive applies only to --data; in a study, use `lepton study amend --derive`")
         if self.missing or self.real or self.read_as:
             raise CommandError(
                 "--missing, --real and --read-as apply only to --data; a study declares its missing codes"
@@ -106,6 +117,7 @@ def count(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -116,7 +128,7 @@ def count(
     """
     _run(
         context,
-        _Source(data, missing, real, read_as),
+        _Source(data, missing, real, derive, read_as),
         lambda stats: stats.count(study=study, cohort=cohort, where=where or ()),
         out,
         json,
@@ -134,6 +146,7 @@ def table1(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -142,7 +155,7 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    source = _Source(data, missing, real, read_as)
+    source = _Source(data, missing, real, derive, read_as)
     _run(
         context,
         source,
@@ -163,6 +176,7 @@ def crosstab(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -171,7 +185,7 @@ def crosstab(
 
     Example: lepton stats crosstab sex disease
     """
-    source = _Source(data, missing, real, read_as)
+    source = _Source(data, missing, real, derive, read_as)
     _run(
         context,
         source,
@@ -192,6 +206,7 @@ def histogram(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -200,7 +215,7 @@ def histogram(
 
     Example: lepton stats histogram age --by sex --out age.svg
     """
-    source = _Source(data, missing, real, read_as)
+    source = _Source(data, missing, real, derive, read_as)
     _run(
         context,
         source,
@@ -228,6 +243,7 @@ def glm(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -253,7 +269,7 @@ def glm(
             where=where or (),
         )
 
-    _run(context, _Source(data, missing, real, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -280,6 +296,7 @@ def km(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -307,7 +324,7 @@ def km(
             where=where or (),
         )
 
-    _run(context, _Source(data, missing, real, read_as), estimate, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), estimate, out, json)
 
 
 @commands.command()
@@ -332,6 +349,7 @@ def cox(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -359,7 +377,7 @@ def cox(
             where=where or (),
         )
 
-    _run(context, _Source(data, missing, real, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -370,6 +388,7 @@ def validate(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -378,7 +397,13 @@ def validate(
 
     Example: lepton stats validate 3f9a --out calibration.svg
     """
-    _run(context, _Source(data, missing, real, read_as), lambda stats: stats.validate(model, study=study), out, json)
+    _run(
+        context,
+        _Source(data, missing, real, derive, read_as),
+        lambda stats: stats.validate(model, study=study),
+        out,
+        json,
+    )
 
 
 @commands.command()

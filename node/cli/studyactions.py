@@ -211,6 +211,10 @@ def amend(
     time_grid: Annotated[
         list[str] | None, _repeated("COLUMN=POINTS", "Set the times at which survival curves may step.")
     ] = None,
+    derive: Annotated[
+        list[str] | None, _repeated("NAME=EXPRESSION", "Add a column such as 'bmi = weight / (height / 100)^2'.")
+    ] = None,
+    date: Annotated[list[str] | None, _repeated("COLUMN", "Add a date column, for use in --derive.")] = None,
     exposure: Annotated[list[str] | None, _repeated("COLUMN", "Permit offset(log(COLUMN)).")] = None,
     k: Annotated[
         int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
@@ -252,6 +256,8 @@ def amend(
             cuts=cuts or (),
             time_grids=time_grid or (),
             exposures=exposure or (),
+            derive=derive or (),
+            dates=date or (),
             k=k,
             disclosure=disclosure,
         ),

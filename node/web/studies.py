@@ -78,11 +78,15 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
 
 
 def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
+    if column.expression:
+        yield translate("derived as {expression}", expression=column.expression)
     if isinstance(column, CategoricalColumn):
         yield ", ".join(column.levels)
         if column.checkbox:
             yield translate("an empty cell means no")
     else:
+        if column.date:
+            yield translate("dates, only for derived columns")
         if column.resolution is not None:
             yield translate("resolution {step}", step=plain(column.resolution))
         if column.cuts:

@@ -16,7 +16,7 @@ from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.operator import Outcome
 
-_COLUMN_CHANGES = ("k", "disclosure", "levels", "numeric", "missing", "cuts", "time_grids")
+_COLUMN_CHANGES = ("k", "disclosure", "levels", "numeric", "missing", "cuts", "time_grids", "derive", "dates")
 _COHORT_CHANGES = ("cohort", "where", "complete", "exposures")
 
 
