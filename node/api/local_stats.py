@@ -1,20 +1,23 @@
 """Statistical queries on a local file, with the arithmetic of a study and none of its disclosure rules."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import numpy as np
 
-from node.analytics.data.amending import only_columns, with_cohort, with_levels
+from node.analytics.data.amending import amend, only_columns, with_cohort, with_levels
 from node.analytics.data.choices import Choices, parse_choices
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
-from node.analytics.data.drafting import local_plan
-from node.analytics.data.reading import describe_suspected, read_rows, with_missing_codes
+from node.analytics.data.drafting import DATE, Draft, local_plan
+from node.analytics.data.grids import cut_points, value_range
+from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.derived import parse_definitions
 from node.analytics.spec.descriptive import Table1
+from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan
 from node.analytics.spec.query import Analysis
@@ -39,13 +42,20 @@ class LocalStats(Queries):
     """
 
     def __init__(
-        self, session: Session, data: Path, read_as: Sequence[str], missing: Sequence[str], real: Sequence[str] = ()
+        self,
+        session: Session,
+        data: Path,
+        read_as: Sequence[str],
+        missing: Sequence[str],
+        real: Sequence[str] = (),
+        derive: Sequence[str] = (),
     ) -> None:
         self._session = session
         self._data = data if is_data_set(session, data) else session.find_file(data)
         self._options = tuple(read_as)
         self._read_as = parse_read_as(read_as)
         self._choices = parse_choices(missing=missing, real=real)
+        self._definitions = parse_definitions(derive)
 
     async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
         if cohort is not None and not study:
@@ -61,6 +71,8 @@ class LocalStats(Queries):
 
         if study:
             raise InvalidArgument("a model has its own columns and missing codes: remove --study")
+        if self._definitions:
+            raise InvalidArgument("a model has its own columns: remove --derive")
         missing, real = (
             [f"{name}={value}" for name, values in pairs.items() for value in values]
             for pairs in (self._choices.missing, self._choices.real)
@@ -81,25 +93,31 @@ class LocalStats(Queries):
 
     def _compute(self, path: Path, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
         source, sites = file_source(path), (self._data.name,)
-        plan, left_out = (declared, ()) if declared else self._inferred_plan(source, request)
+        plan, left_out = (
+            (self._with_definitions(source, declared), ()) if declared else self._inferred_plan(source, request)
+        )
         query, base = request.query(plan), Cohort() if cohort is None else plan.cohort(cohort)
         choices = self._choices
         if declared is None:
             # A flaw in a column that the query doesn't read must not stop it.
-            used = (*query.columns, *(name for text in query.where for name in parse_condition(text).columns))
+            tested = (name for text in query.where for name in parse_condition(text).columns)
+            named = [name for name in (*query.columns, *tested) if name not in query.computed_columns]
+            plan, whole = only_columns(plan, [*named, *_inputs(query.computed_columns)]), plan
             missing, real = (
-                {name: own for name, own in pairs.items() if plan.column(name) and name in used}
+                {name: own for name, own in pairs.items() if whole.column(name) and name in plan.columns}
                 for pairs in (choices.missing, choices.real)
             )
-            plan, choices = only_columns(plan, used), Choices(missing=missing, real=real)
+            choices = Choices(missing=missing, real=real)
         rows = read_rows(source, plan, choices, self._read_as)
-        if isinstance(query, Glm) and query.family == "poisson":
+        if isinstance(query, Glm) and query.family == "poisson" and not _is_derived(plan, query.outcome):
             # The report can warn about codes only if the plan has them as levels.
             values = rows.frame.numbers.get(query.outcome)
             if values is not None and set(np.unique(values[rows.frame.present(query.outcome)])) == {1, 2}:
                 plan = with_levels(plan, query.outcome, ["1", "2"]) if declared is None else plan
                 rows = read_rows(source, plan, choices, self._read_as)
-        needed = [name for name in query.complete_columns if name != SITE and plan.column(name)]
+        needed = [
+            name for name in query.complete_columns if name not in (SITE, *query.computed_columns) and plan.column(name)
+        ]
         incomplete = [name for name in needed if not rows.frame.present(name).all()]
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
@@ -111,18 +129,50 @@ class LocalStats(Queries):
 
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> tuple[Plan, Sequence[str]]:
         """The plan, and notes on the columns that a Table 1 of all columns lacks."""
-        known = [*column_names(source, self._read_as), SITE]
+        known = [*column_names(source, self._read_as), *self._definitions, SITE]
         uses, cluster = request.uses(known), request.cluster(known)
+        inputs = _inputs(self._definitions.values())
         # A missing code must not become a level.
         read_as = with_missing_codes(source, self._read_as, self._choices)
-        names = [name for name in {**uses, **self._choices.missing, **self._choices.real} if name != SITE]
+        names = [*uses, *inputs, *self._choices.missing, *self._choices.real]
+        names = [name for name in dict.fromkeys(names) if name not in (SITE, *self._definitions)]
         draft = local_plan(source, read_as, [name for name, is_factor in uses.items() if is_factor], names)
-        for name in uses:
-            if name in draft.left_out:
+        dates = [name for name in names if draft.left_out.get(name) == DATE]
+        for name in (*uses, *inputs):
+            if name in draft.left_out and name not in (*dates, *self._definitions):
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
-        plan = draft.plan
-        if cluster is not None and cluster not in (*uses, SITE):
+        plan = self._with_definitions(source, amend(draft.plan, dates=[*dates, *_compact_dates(draft, inputs)]))
+        if cluster is not None and cluster not in (*uses, *inputs, *self._definitions, SITE):
             plan = plan.model_copy(update={"columns": plan.columns | {cluster: NumericColumn(identifier=True)}})
         query = request.query(plan)
+        plan = amend(plan, dates=_compact_dates(draft, _inputs(query.computed_columns)))
         wants_all = isinstance(query, Table1) and not uses.keys() >= set(query.variables)
         return plan, [f"left out {name!r}: {why}" for name, why in draft.left_out.items() if wants_all]
+
+    def _with_definitions(self, source: TableSource, plan: Plan) -> Plan:
+        """Add the derived columns, with what a local file's other numeric columns have."""
+        if not self._definitions:
+            return plan
+        plan = amend(plan, disclosure="exact", derive=[f"{name} = {text}" for name, text in self._definitions.items()])
+        own = only_columns(plan, list(self._definitions))
+        codes = {name: codes for name, codes in self._choices.missing.items() if name in own.columns}
+        numbers = read_unchecked(source, own, Choices(missing=codes), self._read_as).frame.numbers
+        columns = dict(plan.columns)
+        for name in self._definitions.keys() & numbers.keys():
+            values = numbers[name][np.isfinite(numbers[name])]
+            fields = {"cuts": cut_points(values, 1), "boundary_knots": value_range(values), "exposure": True}
+            columns[name] = columns[name].model_copy(update=fields)
+        return plan.model_copy(update={"columns": columns})
+
+
+def _inputs(expressions: Iterable[str]) -> list[str]:
+    return [name for text in expressions for name in parse_expression(text).columns]
+
+
+def _is_derived(plan: Plan, name: str) -> bool:
+    return name not in plan.columns or bool(plan.columns[name].expression)
+
+
+def _compact_dates(draft: Draft, inputs: Iterable[str]) -> list[str]:
+    """The inputs that have dates such as 20240131, whose difference as numbers would be no duration."""
+    return [name for name in inputs if draft.comments.get(name) == DATE]

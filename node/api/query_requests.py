@@ -7,6 +7,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.events import require_clear_event
 from node.analytics.spec.formula.models import with_options
 from node.analytics.spec.formula.syntax import parse_formula
 from node.analytics.spec.plan import Plan
@@ -38,6 +39,7 @@ class QueryRequest:
         """Raises `AnalyticsError` and `InvalidArgument`."""
         try:
             query = self.build(plan)
+            require_clear_event(plan, query)
             return query.model_validate({**dict(query), "where": self.where}) if self.where else query
         except ValidationError as error:
             raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
@@ -82,6 +84,9 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
             *(response if is_binary or parsed.event_level else ()),
         ]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
-        return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
+        others += [name for node in parsed.expressions.values() for name in node.columns]
+        others += filter(None, [parsed.exposure])
+        used = dict.fromkeys(others, False) | dict.fromkeys(factors, True)
+        return {name: is_factor for name, is_factor in used.items() if name not in parsed.expressions}
 
     return uses

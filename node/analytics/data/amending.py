@@ -17,6 +17,7 @@ from node.analytics.data.reading import (
     describe_suspected,
     means_missing,
     read_columns,
+    read_unchecked,
     suspected_codes,
 )
 from node.analytics.data.values import (
@@ -26,9 +27,11 @@ from node.analytics.data.values import (
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.derived import declared_fields, parse_definitions, parse_with_derived, with_inputs
+from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Plan, parse_plan
+from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
 from node.tables import TableSource
 from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -50,12 +53,22 @@ def amend(
     exposures: Sequence[str] = (),
     k: int | None = None,
     disclosure: str | None = None,
+    dates: Sequence[str] = (),
+    derive: Sequence[str] = (),
 ) -> Plan:
     """Apply the options of `lepton study amend`, as they were typed."""
     if k is not None:
         plan = parse_plan(plan.model_dump() | {"k": k})
     if disclosure is not None:
         plan = parse_plan(plan.model_dump() | {"disclosure": disclosure})
+    for name in dates:
+        if name in plan.columns and plan.columns[name].expression:
+            raise AnalyticsError(f"{name!r} is derived, so its expression decides whether it is a date")
+        plan = _replaced(plan, name, {"kind": "numeric", "date": True}) if not plan.is_date(name) else plan
+    for name, expression in parse_definitions(derive).items():
+        if name in plan.columns and not plan.columns[name].expression:
+            raise AnalyticsError(f"{name!r} is a column of the data: give the derived column another name")
+        plan = _replaced(plan, name, {"expression": expression})
     for name in numeric:
         plan = as_numeric(plan, name)
     for name, values in by_column("--level", "LEVEL", levels).items():
@@ -96,8 +109,9 @@ def with_complete_cases(plan: Plan, columns: Sequence[str]) -> tuple[Plan, str]:
 
 def only_columns(plan: Plan, columns: Sequence[str]) -> Plan:
     """The plan of a local query: its own columns, so that a typo in another one doesn't stop it, and all rows."""
-    kept = {name: plan.column(name) for name in columns if name != SITE}
-    return parse_plan({"k": plan.k, "columns": kept, "cohorts": {ALL: {}}})
+    needed = with_inputs(plan, [name for name in columns if name != SITE and plan.column(name)])
+    kept = {name: plan.columns[name] for name in needed}
+    return parse_plan({"disclosure": plan.disclosure, "k": plan.k, "columns": kept, "cohorts": {ALL: {}}})
 
 
 def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Sequence[str]) -> str:
@@ -112,11 +126,13 @@ def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Seq
 def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
     """Add levels, which makes a numeric column categorical. R's order is kept, unless the plan has its own."""
     column = plan.column(name)
+    if column.expression:
+        raise AnalyticsError(f"{name!r} is derived, so its expression decides its levels: change it with --derive")
     old = column.levels if isinstance(column, CategoricalColumn) else ()
     new = (*old, *in_r_order(dict.fromkeys(level for level in levels if level not in old)))
     if isinstance(column, CategoricalColumn) and column.checkbox:
         return _changed(plan, name, levels=new)
-    ordered = in_r_order(new) if old == in_r_order(old) else new
+    ordered = with_likely_event_last(name, in_r_order(new)) if old == in_r_order(old) else new
     return _replaced(plan, name, {"kind": "categorical", "levels": ordered, "missing": column.missing})
 
 
@@ -127,7 +143,7 @@ def as_numeric(plan: Plan, name: str) -> Plan:
         return plan
     if texts := [level for level in column.levels if as_number(level) is None]:
         raise AnalyticsError(f"{name!r} cannot be numeric: its level {texts[0]!r} is not a number")
-    return _replaced(plan, name, {"kind": "numeric", "missing": column.missing})
+    return _replaced(plan, name, {"kind": "numeric", "missing": column.missing, "expression": column.expression})
 
 
 def fit_to_data(
@@ -160,7 +176,17 @@ def fit_to_data(
             if cuts := cut_points(reader.values[~is_suspected], plan.k):
                 plan = _changed(plan, name, cuts=cuts)
                 notes.append(f"{name}: added cut points")
+    if uncut := [name for name, own in plan.columns.items() if own.expression and _lacks_cuts(own)]:
+        numbers = read_unchecked(source, plan, choices, read_as).frame.numbers
+        for name in uncut:
+            if cuts := cut_points(numbers[name][np.isfinite(numbers[name])], plan.k):
+                plan = _changed(plan, name, cuts=cuts)
+                notes.append(f"{name}: added cut points")
     return plan, tuple(notes)
+
+
+def _lacks_cuts(column: Column) -> bool:
+    return isinstance(column, NumericColumn) and not (column.cuts or column.date)
 
 
 def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
@@ -205,6 +231,6 @@ def _changed(plan: Plan, name: str, **fields: Any) -> Plan:
 
 
 def _replaced(plan: Plan, name: str, column: Mapping[str, Any]) -> Plan:
-    fields = plan.model_dump()
-    fields["columns"][name] = column
-    return parse_plan(fields)
+    """The levels of derived columns follow those of their inputs."""
+    columns = {other: declared_fields(plan, other) for other in plan.columns}
+    return parse_with_derived(plan.model_dump() | {"columns": columns | {name: dict(column)}})

@@ -5,7 +5,6 @@ Only an exact study lists levels with fewer than k rows.
 """
 
 import json
-import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -19,8 +18,9 @@ from numpy.typing import NDArray
 
 from node.analytics.data.amending import cohort_name, describe_rare
 from node.analytics.data.choices import option
+from node.analytics.data.column_names import is_time
 from node.analytics.data.exact_columns import has_codes, widen
-from node.analytics.data.grids import cut_points, time_grid
+from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
 from node.analytics.data.values import (
@@ -32,6 +32,7 @@ from node.analytics.data.values import (
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import (
@@ -83,20 +84,10 @@ SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
 
-_DATE = "a date; compute a duration or an age from it"
+DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
 _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
 """Knowing one of these levels implies the other, so listing both reveals nothing."""
-_UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
-_TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}
-_TIME_WORDS |= {"os", "pfs", "dfs", "rfs", "tte", "tstart", "tstop", "rfstime"}
-_TIME_COMPOUND = re.compile(
-    "time(?!(s|d|r|rs|ly|out|line|liness|zone|stamp|point|slot|ofday)$).+|(surv|event|death|obs|cens|fup?|followup)time"
-)
-"""Names without separators, such as `timedth` and `survtime`."""
 _EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "censor", "censored", "cens", "relapse"})
-_WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
-"""As in `deaths_30_days`, which is not a time."""
-_TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
 
 
@@ -244,7 +235,7 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     if not is_name(name):
         return "its name is too long or has a control character; rename it"
     if arrow_type.startswith(("date", "time")):
-        return _DATE
+        return DATE
     if as_text(cells.drop_null()[:1]).null_count or cells.null_count == len(cells):
         return "it has no numbers or text here; declare it if other sites have it"
     return ""
@@ -280,11 +271,13 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
                 cuts=cut_points(numbers, 1),
                 time_grid=_exact_times(numbers) or time_grid(numbers, 1),
                 exposure=True,
-            )
+                boundary_knots=value_range(numbers),
+            ),
+            DATE if date_layout(column.info, column.cells) else "",
         )
     if not counts or not all(map(is_name, counts)):
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
-    levels = _pair(counts) or with_event_last(in_r_order(counts), column.info.value_labels)
+    levels = _ordered(column.info, _pair(counts) or in_r_order(counts))
     return _Entry(CategoricalColumn(levels=levels, missing=tuple(markers)))
 
 
@@ -300,9 +293,9 @@ def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     column, cells, numbers = summary.info, summary.cells, summary.numbers
     texts, counts, markers = summary.texts, summary.counts, summary.markers
     if date_layout(column, cells):
-        return _Entry(None, _DATE)
+        return _Entry(None, DATE)
     # Days of follow-up are often all distinct.
-    may_identify = column.type != "number" and not _is_time(column.name)
+    may_identify = column.type != "number" and not is_time(column.name)
     if may_identify and _is_identifier(column, cells):
         return _Entry(None, "probably an identifier")
     # Words such as "unknown" may fill most of a column of measurements.
@@ -354,17 +347,17 @@ def _is_identifier(column: DraftColumn, cells: Any) -> bool:
 def _numeric(
     column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], suspected: Mapping[str, int], k: int
 ) -> _Entry:
-    is_time = _is_time(column.name)
+    is_duration = is_time(column.name)
     words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
     # Fewer than k suspects could be someone's true value, which the public plan must not have.
     shared = list(suspected) if sum(suspected.values()) >= k else []
     codes = [*shared, *(word for word, rows in words.items() if rows >= k)][:CODES_MAX]
     numbers = np.where(np.isin(numbers, [float(code) for code in suspected]), np.nan, numbers)
-    is_exposure = is_time or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
+    is_exposure = is_duration or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
     entry = NumericColumn(
         resolution=resolution_of(numbers),
         cuts=cut_points(numbers, k),
-        time_grid=time_grid(numbers, k) if is_time else (),
+        time_grid=time_grid(numbers, k) if is_duration else (),
         exposure=is_exposure and not (numbers <= 0).any(),
         missing=tuple(codes),
     )
@@ -385,7 +378,7 @@ def _undeclared_note(name: str, codes: Collection[str], k: int) -> str:
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
     common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
-    levels = _pair(counts) or with_event_last(in_r_order(common), column.value_labels)
+    levels = _ordered(column, _pair(counts) or in_r_order(common))
     rare = [] if _pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
         return _Entry(None, "free text, or too many rare values")
@@ -406,13 +399,17 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))
     if rare:
-        every = with_event_last(in_r_order(counts), column.value_labels)
+        every = _ordered(column, in_r_order(counts))
         notes.append(
             f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
             f"avoid an amendment by writing: levels = {json.dumps(every, ensure_ascii=False)}"
         )
     entry = CategoricalColumn(levels=levels, missing=codes)
     return _Entry(entry, comment, column.missing + markers.total(), notes)
+
+
+def _ordered(column: DraftColumn, levels: tuple[str, ...]) -> tuple[str, ...]:
+    return with_likely_event_last(column.name, with_event_last(levels, column.value_labels))
 
 
 def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
@@ -442,15 +439,6 @@ def _pair(counts: Collection[str]) -> tuple[str, ...]:
             # R reads True and true as logical values, and prints them in capitals.
             return pair if pair[0].isupper() else tuple(map(style, pair))
     return ()
-
-
-def _is_time(name: str) -> bool:
-    words = set(name_words(name))
-    if words & {"age", "id", "birth"} or words in ({"year"}, {"month"}, {"day"}) or _WINDOW.search(name):
-        return False
-    if words & _TIME_WORDS or any(map(_TIME_COMPOUND.fullmatch, words)):
-        return True
-    return len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES
 
 
 def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:

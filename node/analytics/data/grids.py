@@ -36,6 +36,12 @@ def time_grid(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
     return tuple(time for factor, first, last in TIME_SPANS for time in _multiples(step * factor, first, last))
 
 
+def value_range(numbers: NDArray[np.float64]) -> tuple[float, ...]:
+    """The smallest and the largest value, if they differ. Only a local file's plan may have them."""
+    values = numbers[np.abs(numbers) < MAGNITUDE_MAX]
+    return (float(values.min()), float(values.max())) if len(values) and values.min() < values.max() else ()
+
+
 def parse_grid(text: str) -> tuple[float, ...]:
     """Parse numbers such as `10,20,50`, in which `FROM:TO:STEP` stands for evenly spaced ones."""
     grid: list[float] = []

@@ -23,7 +23,17 @@ def inferred_fields(columns: Mapping[str, Column], expression: str) -> dict[str,
     value = type_of(columns, parse_expression(expression))
     if levels := value.categories:
         return {"kind": "categorical", "levels": levels, "expression": expression}
-    return {"kind": "numeric", "date": value.kind == "date", "expression": expression}
+    return {"kind": "numeric", "expression": expression} | ({"date": True} if value.kind == "date" else {})
+
+
+def declared_fields(plan: Plan, name: str) -> dict[str, Any]:
+    """A column's fields, without the defaults and without what its expression implies."""
+    column = plan.columns[name]
+    fields = {"kind": column.kind, **column.model_dump(exclude_defaults=True)}
+    if not column.expression:
+        return fields
+    inferred = inferred_fields(plan.columns, column.expression)
+    return {"expression": column.expression} | {key: own for key, own in fields.items() if inferred.get(key) != own}
 
 
 def parse_with_derived(fields: Mapping[str, Any]) -> Plan:

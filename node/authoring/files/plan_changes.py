@@ -59,17 +59,23 @@ def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> li
 
 
 def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
+    if column.expression:
+        yield f"derived as {column.expression}"
     if isinstance(column, CategoricalColumn):
         yield f"levels {_listed(column.levels)}"
         if column.checkbox:
             yield "checkbox (an empty cell means no)"
     elif column.identifier:
         yield "an identifier, only for cluster()"
+    elif column.date:
+        yield "date"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
             if points:
                 yield f"{counted(len(points), noun)} from {points[0]:g} to {points[-1]:g}"
+        if column.boundary_knots:
+            yield f"boundary knots {' and '.join(map(repr, column.boundary_knots))}"
         if column.exposure:
             yield "exposure"
     if column.missing:

@@ -11,6 +11,7 @@ from pydantic import AfterValidator, Field, ValidationError
 
 from node.analytics.data.grids import grid_text, parse_grid
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.derived import declared_fields, parse_with_derived
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import Kind
 from node.analytics.spec.names import unknown
@@ -21,7 +22,6 @@ from node.analytics.spec.plan import (
     Plan,
     decode_plan,
     encode_plan,
-    parse_plan,
 )
 from node.authoring.files.about_table import AboutTable
 from node.authoring.files.schemafile import quoted
@@ -63,7 +63,11 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 #   cuts = [18, 40, 65]       the edges of histogram bins; "10:90:5" is from 10 to 90 in steps of 5
 #   time_grid = "30:3600:30"  the times at which survival curves may step
 #   exposure = true           permits offset(log(column))
-# Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are missing, except in a checkbox."""
+# Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are missing, except in a checkbox.
+# To compute columns from others, including those with `date = true`, add a table at the end of the file:
+#   [derived]
+#   bmi = "weight / (height / 100)^2"
+#   days = "last_visit - enrolled\""""
 _ABOUT = """\
 # To tell approvers who is responsible, add a table [about] with any of investigator, contact, ethics_reference and
 # description. They can never be erased from the ledger, so prefer an office to a person."""
@@ -178,8 +182,9 @@ def read_study_file(path: Path) -> StudyFile:
     except ValueError as error:
         raise StudyFileError(f"{path} is not valid TOML: {error}. `lepton study new` drafts a study file") from error
     try:
-        _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *Plan.model_fields])
-        plan = _plan({key: fields.pop(key) for key in Plan.model_fields if key in fields})
+        plan_keys = (*Plan.model_fields, "derived")
+        _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
+        plan = _plan({key: fields.pop(key) for key in plan_keys if key in fields})
         return _validated(fields, plan)
     except (AnalyticsError, StudyFileError) as error:
         raise StudyFileError(f"{path}: {error}") from error
@@ -192,8 +197,9 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     )
     blocks = [_TERMS.format_map({key: _value(value) for key, value in values.items()})]
     for name, column in study.plan.columns.items():
+        fields = declared_fields(study.plan, name) if column.expression else column.model_dump(exclude_defaults=True)
         comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
-        lines = [_column_line(key, value) for key, value in column.model_dump(exclude_defaults=True).items()]
+        lines = [_column_line(key, value) for key, value in fields.items()]
         blocks.append("\n".join([f"[columns.{_key(name)}]", *comment, *lines]))
     if draft and draft.left_out:
         lines = [line for name, why in draft.left_out.items() for line in _comment(f"Left out {name!r}: {why}")]
@@ -215,10 +221,12 @@ def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:
 def _plan(fields: dict[str, Any]) -> Plan:
     """Expand the file's short forms. Anything of the wrong type is left for the plan's own validation."""
     columns, cohorts = fields.setdefault("columns", {}), fields.setdefault("cohorts", {"all": {}})
+    _merge_derived(columns, fields.pop("derived", {}))
     for name, column in _tables(columns):
         _require_known(f"columns.{name}: ", column, _COLUMN_KEYS)
-        column.setdefault("kind", "categorical" if "levels" in column else "numeric")
-        if column["kind"] == "categorical" and (extra := column.keys() - CategoricalColumn.model_fields.keys()):
+        if "levels" in column or not column.get("expression"):
+            column.setdefault("kind", "categorical" if "levels" in column else "numeric")
+        if column.get("kind") == "categorical" and (extra := column.keys() - CategoricalColumn.model_fields.keys()):
             raise StudyFileError(f"columns.{name}: `{min(extra)}` is for numeric columns: remove it, or `levels`")
         for key in ("levels", "missing"):
             if isinstance(column.get(key), list):
@@ -231,9 +239,20 @@ def _plan(fields: dict[str, Any]) -> Plan:
     for name, cohort in _tables(cohorts):
         _require_known(f"cohorts.{name}: ", cohort, Cohort.model_fields)
         cohort |= {key: [value] for key, value in cohort.items() if isinstance(value, str)}
-    plan = parse_plan(fields)
+    plan = parse_with_derived(fields)
     encode_plan(plan)
     return plan
+
+
+def _merge_derived(columns: object, derived: object) -> None:
+    """`[derived]` is short for the `expression` of each column. They are computed in its order."""
+    if not isinstance(derived, dict) or not all(isinstance(text, str) and text for text in derived.values()):
+        raise StudyFileError('derived: write each column as NAME = "EXPRESSION", and put the table at the end')
+    for name, text in derived.items():
+        if isinstance(columns, dict) and isinstance(columns.get(name, {}), dict):
+            if "expression" in columns.get(name, {}):
+                raise StudyFileError(f"derived.{name}: columns.{name} has an expression too: remove one")
+            columns[name] = {**columns.pop(name, {}), "expression": text}
 
 
 def _tables(value: object) -> list[tuple[str, dict[str, Any]]]:
