@@ -39,10 +39,7 @@ class Queries(ABC):
 
         def build(plan: Plan) -> Table1:
             return Table1(
-                variables=names
-                or tuple(
-                    name for name in plan.columns if name != by and not plan.is_date(name) and plan.is_variable(name)
-                ),
+                variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
                 by=by,
             )
 

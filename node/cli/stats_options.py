@@ -1,0 +1,61 @@
+"""The options that the commands of `lepton stats` share."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
+Study = Annotated[
+    str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
+]
+Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
+Where = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="CONDITION",
+        help="Use only rows such as 'age >= 65', in an exact study or with --data. May be repeated.",
+    ),
+]
+Data = Annotated[
+    Path | None,
+    typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
+]
+Missing = Annotated[
+    list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
+]
+Real = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
+    ),
+]
+Derive = Annotated[
+    list[str] | None,
+    typer.Option(metavar="NAME=EXPRESSION", help="With --data: a column such as 'old = age >= 65'. May be repeated."),
+]
+Out = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."
+    ),
+]
+By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
+Ref = Annotated[
+    list[str] | None,
+    typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
+]
+Robust = Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")]
+Weights = Annotated[str | None, typer.Option(metavar="COLUMN", help="A column with each row's weight.")]
+Ipw = Annotated[
+    str | None,
+    typer.Option(metavar="FORMULA", help="Weight by the inverse probabilities of a model such as 'treated ~ age'."),
+]
+Contrast = Annotated[
+    list[str] | None,
+    typer.Option(help="Estimate a combination of coefficients, such as 'armb - armc'. May be repeated."),
+]
+Anova = Annotated[bool, typer.Option("--anova", help="Test each term as a whole, such as a factor or a spline.")]
+MetaAnalysis = Annotated[
+    bool, typer.Option("--meta-analysis", help="Also fit the model at each site, and pool those estimates.")
+]
