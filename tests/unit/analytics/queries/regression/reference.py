@@ -15,14 +15,15 @@ import pytest
 from tests.unit.analytics.queries.regression.tables import patients
 
 RECORDED = Path(__file__).with_suffix(".json")
+SCRIPT = RECORDED.with_suffix(".R")
 
 
-def fit_in_r(columns, models):
+def fit_in_r(columns, models, script=SCRIPT):
     with tempfile.TemporaryDirectory() as folder:
         with open(f"{folder}/rows.csv", "w", newline="") as file:
             csv.writer(file).writerows([columns, *zip(*columns.values(), strict=True)])
         Path(folder, "models.json").write_text(json.dumps(models))
-        command = ["Rscript", RECORDED.with_suffix(".R"), f"{folder}/rows.csv", f"{folder}/models.json"]
+        command = ["Rscript", script, f"{folder}/rows.csv", f"{folder}/models.json"]
         return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
 
 

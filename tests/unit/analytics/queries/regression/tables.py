@@ -4,10 +4,12 @@ import numpy as np
 
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
-from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.formula.models import cox_query, glm_query, with_options
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
+
+FURTHER_OPTIONS = ("robust", "weights", "ipw", "contrasts", "anova")
 
 
 class Study:
@@ -46,7 +48,9 @@ class Study:
         return run_locally(self.analysis(query), self.frames, rules=rules)
 
     def report(self, formula, *, rules=True, **options):
+        further = {name: options.pop(name) for name in FURTHER_OPTIONS if name in options}
         query = (cox_query if formula.startswith("Surv") else glm_query)(formula, self.plan, **options)
+        query = with_options(query, self.plan, **further)
         return build_report(self.run(query, rules=rules), self.analysis(query))
 
     def fit(self, formula, **options):
