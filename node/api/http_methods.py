@@ -99,7 +99,10 @@ METHODS: Final[Mapping[str, Method]] = {
     "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),
     "studies.withdraw": Method("End a study.", shapes.Outcome, _STUDY, {"why": Text, "allow_without_me": bool}),
     "stats.count": _query("Count the rows.", {}),
-    "stats.table1": _query("Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None),
+    "stats.table1": _query(
+        "Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None, tests=bool
+    ),
+    "stats.correlation": _query("Correlate numeric columns.", {}, variables=Texts | Text),
     "stats.crosstab": _query("Cross-tabulate two categorical columns.", {"row": Text, "column": Text}),
     "stats.histogram": _query("Count a column's values between its cut points.", {"column": Text}, by=Text | None),
     "stats.glm": _query(

@@ -1,13 +1,14 @@
-"""The eight statistical queries, which run in a study or on a local file."""
+"""The statistical queries, which run in a study or on a local file."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
+from node.api.errors import InvalidArgument
 from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
 from node.api.stats_result import StatsResult
 
@@ -30,20 +31,36 @@ class Queries(ABC):
         variables: Sequence[str] = (),
         *,
         by: str | None = None,
+        tests: bool = False,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
     ) -> StatsResult:
-        """Describe a list of columns, or all of them, overall and for each level of `by`."""
+        """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares."""
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
         def build(plan: Plan) -> Table1:
             return Table1(
                 variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
                 by=by,
+                tests=tests,
             )
 
         return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)
+
+    async def correlation(
+        self, variables: Sequence[str] = (), *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+    ) -> StatsResult:
+        """Correlate a list of numeric columns, or all of them, in the rows that have them all. Needs an exact study."""
+        names = (variables,) if isinstance(variables, str) else tuple(variables)
+
+        def build(plan: Plan) -> Correlation:
+            chosen = names or tuple(name for name in plan.columns if is_number(plan, name))
+            if len(chosen) < 2:
+                raise InvalidArgument("a correlation needs at least two numeric columns: name them")
+            return Correlation(variables=chosen)
+
+        return await self._run(QueryRequest(build, columns(*names)).filtered(where), study, cohort)
 
     async def crosstab(
         self, row: str, column: str, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
-_QUERIES: Final = ("count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate")
+_QUERIES: Final = ("count", "table1", "crosstab", "histogram", "correlation", "glm", "km", "cox", "validate")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("login", "logout", "status", "verify", "audit"), ()),
     "study": ("new", "amend", *_DECISIONS),

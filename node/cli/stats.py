@@ -104,6 +104,7 @@ def table1(
     context: typer.Context,
     columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
     by: By = None,
+    tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
@@ -123,10 +124,33 @@ def table1(
     _run(
         context,
         source,
-        lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort, where=where or ()),
+        lambda stats: stats.table1(columns or (), by=by, tests=tests, study=study, cohort=cohort, where=where or ()),
         out,
         json,
     )
+
+
+@commands.command()
+def correlation(
+    context: typer.Context,
+    columns: Annotated[list[str] | None, typer.Argument(help="Numeric columns. Default: all.")] = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    where: Where = None,
+    data: Data = None,
+    missing: Missing = None,
+    real: Real = None,
+    derive: Derive = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Compute Pearson's correlations of the rows that are complete in all the columns. Needs an exact study.
+
+    Example: lepton stats correlation age cholesterol weight
+    """
+    source, names, rows = _Source(data, missing, real, derive, read_as), columns or (), where or ()
+    _run(context, source, lambda stats: stats.correlation(names, study=study, cohort=cohort, where=rows), out, json)
 
 
 @commands.command()

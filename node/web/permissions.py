@@ -51,7 +51,9 @@ PUBLIC: Final = frozenset(
 )
 """The routes that need no sign-in."""
 _ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
-QUERIES: Final = tuple(f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "glm", "km", "cox"))
+QUERIES: Final = tuple(
+    f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "correlation", "glm", "km", "cox")
+)
 QUERIES_AND_VALIDATION: Final = (*QUERIES, "stats.validate")
 _READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
 """These need no assignment, but default to an analyst's own study too."""

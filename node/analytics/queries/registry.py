@@ -3,9 +3,11 @@
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
+from node.analytics.queries.correlation import CorrelationProcedure
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
 from node.analytics.queries.exact_km import ExactKaplanMeierProcedure
+from node.analytics.queries.exact_table1 import ExactTable1Procedure
 from node.analytics.queries.histogram import HistogramProcedure
 from node.analytics.queries.km import KaplanMeierProcedure
 from node.analytics.queries.regression.cox import CoxProcedure
@@ -23,7 +25,8 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "cox": CoxProcedure,
     "km": lambda analysis: (KaplanMeierProcedure if analysis.is_guarded else ExactKaplanMeierProcedure)(analysis),
     "validate": ValidateProcedure,
-    "table1": Table1Procedure,
+    "table1": lambda analysis: (Table1Procedure if analysis.is_guarded else ExactTable1Procedure)(analysis),
+    "correlation": CorrelationProcedure,
     "crosstab": CrosstabProcedure,
     "histogram": HistogramProcedure,
 }

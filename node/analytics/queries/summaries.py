@@ -9,18 +9,19 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.errors import AnalyticsError, InconsistentSumsError
+from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries import quantiles
 from node.analytics.queries.quantiles import Grid, RankSearch, Request, has_rows_on_each_side, type7_ranks
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Size, Steps, Sum, counts, reals
-from node.analytics.sums.words import REAL_PRECISE_MIN
+from node.analytics.sums.words import REAL_MAX, REAL_PRECISE_MIN
 
 QUARTILES: Final = {"q1": 0.25, "median": 0.5, "q3": 0.75}
 STATISTICS: Final = ("mean", "sd", *QUARTILES)
 SUMS_MAX: Final = 2 + quantiles.ROUNDS_MAX
 SERIES_MAX: Final = 1000
+TOO_LARGE: Final = "A site has values too large to sum. Record them in larger units, or declare them as missing codes."
 _PROBES_PER_SERIES: Final = 512
 _PROBES_MAX: Final = 24 * SERIES_MAX
 _FIRST_PROBES: Final = 3
@@ -35,7 +36,7 @@ class Series:
     column: str
     grid: Grid
     rows: int
-    """The pooled number of values, which is at least k."""
+    """The pooled number of values."""
     has_many_zeros: bool
     values: Callable[[Frame], NDArray[np.float64]]
 
@@ -47,7 +48,7 @@ def summary_sizes(series: int) -> tuple[Size, ...]:
 
 
 def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summary]]:
-    """The `STATISTICS` of each series. A quantile is None unless it has k rows on each side."""
+    """The `STATISTICS` of each series. In a guarded study, a quantile is None unless it has k rows on each side."""
     if not series:
         return []
     sums = yield from reals(len(series), lambda frame: [one.values(frame).sum() for one in series])
@@ -61,9 +62,9 @@ def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summar
     totals = yield Sum(Size(counts=sum(request.size for request in first), reals=2 * len(series)), deviations)
     summaries: list[Summary] = []
     searches = []
-    extremes = (analysis.k + 1) // 2 if analysis.is_protected else 0
+    extremes = (analysis.k + 1) // 2 if analysis.is_guarded else 0
     for one, centre, (shift, squares) in zip(series, centres, totals.reals.reshape(-1, 2).tolist(), strict=True):
-        mean, squares = centre + shift / one.rows, _centred_squares(one, centre, shift, squares)
+        mean, squares = centre + shift / one.rows, centred_squares(one.column, one.rows, centre, shift, squares)
         summaries.append({"mean": mean, "sd": math.sqrt(squares / (one.rows - 1)) if one.rows > 1 else None})
         ranks = [rank for p in _quartiles(analysis, one).values() for rank in type7_ranks(one.rows, p)[:2]]
         searches.append(RankSearch(one.grid, one.rows, ranks, mean, math.sqrt(squares / one.rows), extremes))
@@ -77,7 +78,7 @@ def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summar
 
 
 def _quartiles(analysis: Analysis, series: Series) -> dict[str, float]:
-    k = analysis.k if analysis.is_protected else 0
+    k = analysis.k if analysis.is_guarded else 0
     return {name: p for name, p in QUARTILES.items() if has_rows_on_each_side(series.rows, p, k)}
 
 
@@ -89,11 +90,17 @@ def _first_request(analysis: Analysis, series: Series, centre: float) -> Request
     return Request(sorted({mean, 0, 1} if series.has_many_zeros else {mean}))
 
 
-def _centred_squares(series: Series, centre: float, shift: float, squares: float) -> float:
+def require_summable(values: NDArray[np.float64]) -> None:
+    """Raise `Blocked` if the squares of a site's values could exceed the range of a sum."""
+    if (np.abs(values) > math.sqrt(REAL_MAX / (4 * values.size + 1))).any():
+        raise Blocked(Rule.DOMAIN, TOO_LARGE)
+
+
+def centred_squares(column: str, rows: int, centre: float, shift: float, squares: float) -> float:
     """The corrected two-pass sum of squares (Chan, Golub and LeVeque 1983), which is zero for equal values."""
     if 0 < squares < REAL_PRECISE_MIN and abs(centre) < 1e-6:
-        raise AnalyticsError(f"The values of {series.column} are too small to sum. Record them in smaller units.")
-    corrected = squares - shift * shift / series.rows
+        raise AnalyticsError(f"The values of {column} are too small to sum. Record them in smaller units.")
+    corrected = squares - shift * shift / rows
     if abs(corrected) <= 1e-12 * squares + 1e-9 * REAL_PRECISE_MIN:
         return 0.0
     if corrected < 0:

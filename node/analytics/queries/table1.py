@@ -1,19 +1,19 @@
-"""The characteristics of a cohort, overall and by group.
+"""The characteristics of a cohort, overall and by group, in a guarded study.
 
 Counts come first. Values are summed only for the groups whose counts pass the cell rule, and the rows of the other
 groups together pass it too, since the overall sums minus the printed ones are theirs.
 """
 
-import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
+from node.analytics.errors import AnalyticsError, InconsistentSumsError, Rule
 from node.analytics.queries import summaries, tables
+from node.analytics.queries.group_tests import compare_counts, compare_means
 from node.analytics.queries.quantiles import Grid
 from node.analytics.queries.rules import check_merging
 from node.analytics.queries.summaries import SERIES_MAX, STATISTICS, Series, summarize, summary_sizes
@@ -24,7 +24,6 @@ from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps
-from node.analytics.sums.words import REAL_MAX
 
 Entry = dict[str, Any]
 """One variable in one group. A hidden number is None."""
@@ -39,6 +38,9 @@ class Table1Procedure(Procedure):
         super().__init__(analysis)
         assert isinstance(analysis.query, Table1)
         self._variables, self._by = variables, by = analysis.query.variables, analysis.query.by
+        self._has_tests = analysis.query.tests
+        if self._has_tests and by is None:
+            raise AnalyticsError("--tests compares groups. Name them with --by COLUMN.")
         names = analysis.query.columns
         if repeated := [name for at, name in enumerate(names) if name in names[:at]]:
             raise AnalyticsError(f"The query names {repeated[0]} twice. Name it once, as a variable or with --by.")
@@ -71,13 +73,10 @@ class Table1Procedure(Procedure):
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         check_merging(self.analysis, (spec.count(frame) for spec in self._specs))
         for name in self._numeric:
-            if (np.abs(frame.numbers[name]) > math.sqrt(REAL_MAX / (4 * frame.rows + 1))).any():
-                raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
+            summaries.require_summable(frame.numbers[name])
 
     def explain_veto(self, rule: str) -> str:
-        if rule != Rule.DOMAIN:
-            return ""
-        return "A site has values too large to sum. Record them in larger units, or declare them as missing codes."
+        return summaries.TOO_LARGE if rule == Rule.DOMAIN else ""
 
     def steps(self) -> Steps[Result]:
         sizes, *released = yield from sum_tables(self, self._specs)
@@ -108,6 +107,7 @@ class Table1Procedure(Procedure):
                 {"name": unit_name(self._levels, unit), "rows": rows, "merged": len(unit) > 1} for unit, rows in groups
             ],
             "variables": variables,
+            **(listed_tests({each["name"]: [_test_printed(each)] for each in variables}) if self._has_tests else {}),
         }
 
     def _add_levels(
@@ -169,6 +169,21 @@ class Table1Procedure(Procedure):
         """A site with few zeros counts them as other values, since zero may be its minimum."""
         zeros = frame.numbers[name] == 0
         return self._count_rows(frame, frame.present(name) & ~(zeros & (zeros.sum() >= self.analysis.k)))
+
+
+def listed_tests(tests: Mapping[str, Sequence[Result | None]]) -> Result:
+    """The part of a result that has each variable's tests, without those that are undefined."""
+    return {"tests": [{"variable": name, **test} for name, own in tests.items() for test in own if test]}
+
+
+def _test_printed(variable: Entry) -> Result | None:
+    """A test that follows from the printed numbers, so that it reveals nothing more."""
+    groups = [group for group in variable["groups"] if group["n"] != 0]
+    if not groups or any(group["n"] is None or None in group.get("counts", [group.get("mean")]) for group in groups):
+        return None
+    if variable["type"] == "numeric":
+        return compare_means([(group["n"], group["mean"], group["sd"]) for group in groups])
+    return compare_counts(np.array([group["counts"] for group in groups]))
 
 
 def _column_total(table: Released | None, unit: list[int]) -> int | None:

@@ -2,11 +2,14 @@
 
 from typing import Literal
 
-from pydantic import Field
+from pydantic import Field, StrictBool
 
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.fields import Name
-from node.analytics.spec.plan import COLUMNS_MAX
+from node.analytics.spec.formula.levels import declared_levels, level_numbers
+from node.analytics.spec.plan import COLUMNS_MAX, SITE, Plan
+
+CORRELATED_MAX = 100
 
 
 class Count(BaseQuery):
@@ -25,6 +28,8 @@ class Table1(BaseQuery):
     kind: Literal["table1"] = "table1"
     variables: tuple[Name, ...] = Field(min_length=1, max_length=COLUMNS_MAX)
     by: Name | None = None
+    tests: StrictBool = False
+    """Whether to compare the groups."""
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -33,6 +38,17 @@ class Table1(BaseQuery):
     @property
     def complete_columns(self) -> tuple[str, ...]:
         return () if self.by is None else (self.by,)
+
+
+class Correlation(BaseQuery):
+    """Pearson's correlation matrix."""
+
+    kind: Literal["correlation"] = "correlation"
+    variables: tuple[Name, ...] = Field(min_length=2, max_length=CORRELATED_MAX)
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return self.variables
 
 
 class Crosstab(BaseQuery):
@@ -57,3 +73,9 @@ class Histogram(BaseQuery):
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.column,) if self.by is None else (self.column, self.by)
+
+
+def is_number(plan: Plan, name: str) -> bool:
+    """Whether R's `cor` takes a column: it is numeric, or its levels are numbers or logical values."""
+    levels = declared_levels(plan, name)
+    return name != SITE and plan.is_variable(name) and (not levels or bool(level_numbers(levels)))

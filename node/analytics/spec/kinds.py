@@ -2,4 +2,4 @@
 
 from typing import Literal
 
-Kind = Literal["count", "table1", "crosstab", "histogram", "glm", "km", "cox", "validate"]
+Kind = Literal["count", "table1", "crosstab", "histogram", "correlation", "glm", "km", "cox", "validate"]

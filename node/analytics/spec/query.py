@@ -7,7 +7,7 @@ from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
@@ -16,7 +16,8 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 
 Query = Annotated[
-    Count | Table1 | Crosstab | Histogram | Glm | KaplanMeier | Cox | Validate, Field(discriminator="kind")
+    Count | Table1 | Crosstab | Histogram | Correlation | Glm | KaplanMeier | Cox | Validate,
+    Field(discriminator="kind"),
 ]
 
 VERSIONS: Final = {1: 3, 2: 4}

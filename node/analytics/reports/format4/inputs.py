@@ -45,6 +45,7 @@ class Descriptive(inputs.Descriptive):
     competing: bool = False
     censor_level: str | None = None
     where: tuple[str, ...] = ()
+    tests: bool = False
 
 
 class Variable(inputs.Variable):
@@ -55,6 +56,16 @@ class Variable(inputs.Variable):
     @property
     def label(self) -> str:
         return self.column if self.transform in ("expression", "spline") else super().label
+
+
+class Correlation(Descriptive):
+    """A correlation matrix."""
+
+    kind: Literal["correlation"]  # type: ignore[assignment]
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return self.variables
 
 
 class _Model(inputs._Regression):
@@ -113,7 +124,7 @@ class Cox(_Model, inputs.Cox):
         return self.unquoted(super().formula) + self.cluster_term
 
 
-Query: TypeAlias = Annotated[Descriptive | Validate | Glm | Cox, Field(discriminator="kind")]
+Query: TypeAlias = Annotated[Descriptive | Correlation | Validate | Glm | Cox, Field(discriminator="kind")]
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 
 

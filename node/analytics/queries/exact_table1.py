@@ -1,0 +1,140 @@
+"""Table 1 in an exact study, or of a user's own file. Nothing is merged, and only small counts are hidden."""
+
+import math
+from collections.abc import Sequence
+from functools import partial
+from itertools import combinations
+
+import numpy as np
+
+from node.analytics.errors import InconsistentSumsError
+from node.analytics.queries import distinct_values, group_tests
+from node.analytics.queries.group_tests import Ranked, compare_counts, compare_means, compare_ranks
+from node.analytics.queries.quantiles import Grid
+from node.analytics.queries.rules import is_small
+from node.analytics.queries.summaries import STATISTICS, Series, summarize
+from node.analytics.queries.suppression import Counts, Flags
+from node.analytics.queries.table1 import Entry, Table1Procedure, listed_tests
+from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result, Size, Steps, counts
+
+
+class ExactTable1Procedure(Table1Procedure):
+    """One round of counts, then the summaries of every group that has values, then the rank tests."""
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        return (*super().sizes, distinct_values.SIZE) if self._has_tests and self._numeric else super().sizes
+
+    @property
+    def sums_max(self) -> int:
+        return super().sums_max + (group_tests.RANK_SUMS_MAX if self._has_tests else 0)
+
+    def steps(self) -> Steps[Result]:
+        (sizes,), *tables = yield from self._sum_tables()
+        levels = [] if self._by is None else np.flatnonzero(sizes).tolist()
+        rows, k = [int(sizes.sum()), *sizes[levels].tolist()], self.analysis.k
+        variables: list[Entry] = []
+        pending: list[tuple[Entry, Series]] = []
+        for name, table in zip(self._variables, tables, strict=True):
+            cells = np.column_stack([table.sum(axis=1), table[:, levels]])
+            present = cells.sum(axis=0).tolist()
+            entries = [{"n": n, "missing": total - n} for n, total in zip(present, rows, strict=True)]
+            variable = {"name": name, "type": "numeric" if name in self._numeric else "categorical"}
+            if name in self._numeric:
+                grid = Grid(self.analysis.numeric(name).resolution)
+                for entry, unit in zip(entries, [None, *([level] for level in levels)], strict=True):
+                    entry.update(dict.fromkeys(STATISTICS))
+                    if entry["n"]:
+                        pending.append((entry, Series(name, grid, entry["n"], True, partial(self._values, name, unit))))
+            else:
+                variable |= self._describe_levels(name, cells, entries)
+            variables.append({**variable, "overall": entries[0], "groups": entries[1:]})
+        summaries = yield from summarize(self.analysis, [series for _, series in pending])
+        for (entry, _), summary in zip(pending, summaries, strict=True):
+            entry.update(summary)
+        tests = (yield from self._test(variables, tables, levels)) if self._has_tests else {}
+        for variable in variables:
+            for entry in variable["overall"], *variable["groups"]:
+                entry["n"] = None if is_small(entry["n"], k) else entry["n"]
+        groups = [
+            {"name": self._levels[level], "rows": None if is_small(n, k) else n, "merged": False}
+            for level, n in zip(levels, rows[1:], strict=True)
+        ]
+        return {"by": self._by, "groups": groups, "variables": variables, **tests}
+
+    def _sum_tables(self) -> Steps[list[Counts]]:
+        """The rows of each group, and then each variable's levels, or its rows with a value, in each group."""
+        specs, columns = self._specs[: 1 + len(self._variables)], len(self._levels)
+        ends = np.cumsum([spec.rows for spec in specs])
+
+        def cells(frame: Frame) -> Counts:
+            return np.vstack([spec.count(frame) for spec in specs])
+
+        # A margin has rows at no fewer sites than its cells.
+        yield from self.require_sites(int(ends[-1]) * columns, cells)
+        tables = np.split((yield from counts(int(ends[-1]) * columns, cells)).reshape(-1, columns), ends[:-1])
+        if not tables[0].any() or any((table.sum(axis=0) > tables[0]).any() for table in tables):
+            raise InconsistentSumsError
+        return tables
+
+    def _describe_levels(self, name: str, table: Counts, entries: Sequence[Entry]) -> Entry:
+        """Add the counts to a categorical variable's entries, and return its other keys."""
+        levels = np.flatnonzero(table[:, 0])
+        cells = table[levels]
+        for entry, column, hidden in zip(entries, cells.T.tolist(), _hide(cells, self.analysis.k).T, strict=True):
+            entry["counts"] = [None if is_hidden else count for count, is_hidden in zip(column, hidden, strict=True)]
+        smd = _smd(cells[:, 1:])
+        return {
+            "levels": [self.analysis.levels(name)[at] for at in levels],
+            "merged": False,
+            **({"smd": None, "smd_infinite": True} if smd == math.inf else {"smd": smd}),
+        }
+
+    def _test(self, variables: Sequence[Entry], tables: Sequence[Counts], levels: Sequence[int]) -> Steps[Result]:
+        found: dict[str, list[Result | None]] = {}
+        ranked = {}
+        for variable, table in zip(variables, tables, strict=True):
+            name = variable["name"]
+            if name not in self._numeric:
+                found[name] = [compare_counts(table)]
+                continue
+            groups = {level: entry for level, entry in zip(levels, variable["groups"], strict=True) if entry["n"]}
+            found[name] = [compare_means([(entry["n"], entry["mean"], entry["sd"]) for entry in groups.values()])]
+            if len(groups) > 1:
+                values = [partial(self._values, name, [level]) for level in groups]
+                ranked[name] = Ranked([entry["n"] for entry in groups.values()], values)
+        for name, test in zip(ranked, (yield from compare_ranks(list(ranked.values()))), strict=True):
+            found[name].append(test)
+        return listed_tests(found)
+
+
+def _hide(cells: Counts, k: int) -> Flags:
+    """The small cells, and others so that no line's sum gives one away. The first column is the sum of the rest.
+
+    A group of fewer than k rows gets no such partners: its size follows from the other groups' anyway.
+    """
+    hidden, is_large = is_small(cells, k), cells.sum(axis=0) >= k
+    while True:
+        lines = [np.s_[:, at] for at in np.flatnonzero(is_large & (hidden.sum(axis=0) == 1))]
+        lines += [np.s_[at, :] for at in np.flatnonzero((hidden.sum(axis=1) == 1) & hidden[:, is_large].any(axis=1))]
+        eligible = np.zeros_like(hidden)
+        for line in lines:
+            eligible[line] = (cells[line] > 0) & ~hidden[line]
+        if not eligible.any():
+            return hidden
+        # Prefer a cell whose row and column both have a hidden one already, and then the smallest.
+        is_new = ~(hidden.any(axis=1)[:, None] & hidden.any(axis=0))
+        hidden.flat[np.lexsort((cells.ravel(), is_new.ravel(), ~eligible.ravel()))[0]] = True
+
+
+def _smd(cells: Counts) -> float | None:
+    """The mean over all pairs of groups of Yang and Dalton's SMD, in a closed form that needs no matrix inverse."""
+    if min(cells.shape) < 2 or not cells.any(axis=0).all():
+        return None
+    distances = []
+    for first, second in combinations((cells / cells.sum(axis=0)).T, 2):
+        a, b = first[first + second > 0], second[first + second > 0]
+        overlap = math.fsum(a * b / (a + b))
+        distances.append(math.sqrt(math.fsum((a - b) * (a - b) / (a + b)) / overlap) if overlap else math.inf)
+    return math.fsum(distances) / len(distances)
