@@ -78,6 +78,7 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
 
 
 def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
+    yield from filter(None, column.model_dump(include={"label", "unit"}).values())
     if column.expression:
         yield translate("derived as {expression}", expression=column.expression)
     if isinstance(column, CategoricalColumn):

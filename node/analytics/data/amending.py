@@ -68,7 +68,8 @@ def amend(
     for name, expression in parse_definitions(derive).items():
         if name in plan.columns and not plan.columns[name].expression:
             raise AnalyticsError(f"{name!r} is a column of the data: give the derived column another name")
-        plan = _replaced(plan, name, {"expression": expression})
+        labels = plan.columns[name].model_dump(include={"label"}) if name in plan.columns else {}
+        plan = _replaced(plan, name, {"expression": expression, **labels})
     for name in numeric:
         plan = as_numeric(plan, name)
     for name, values in by_column("--level", "LEVEL", levels).items():
@@ -133,7 +134,8 @@ def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
     if isinstance(column, CategoricalColumn) and column.checkbox:
         return _changed(plan, name, levels=new)
     ordered = with_likely_event_last(name, in_r_order(new)) if old == in_r_order(old) else new
-    return _replaced(plan, name, {"kind": "categorical", "levels": ordered, "missing": column.missing})
+    kept = column.model_dump(include={"missing", "label"})
+    return _replaced(plan, name, {"kind": "categorical", "levels": ordered, **kept})
 
 
 def as_numeric(plan: Plan, name: str) -> Plan:
@@ -143,7 +145,7 @@ def as_numeric(plan: Plan, name: str) -> Plan:
         return plan
     if texts := [level for level in column.levels if as_number(level) is None]:
         raise AnalyticsError(f"{name!r} cannot be numeric: its level {texts[0]!r} is not a number")
-    return _replaced(plan, name, {"kind": "numeric", "missing": column.missing, "expression": column.expression})
+    return _replaced(plan, name, {"kind": "numeric", **column.model_dump(include={"missing", "expression", "label"})})
 
 
 def fit_to_data(

@@ -100,6 +100,10 @@ class NumericColumn(Strict):
     """Whether it has ids, as text or numbers. Only `cluster()` can use it, and no result shows them."""
     expression: _Expression = ""
     """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
+    label: Name | None = None
+    """The column's name in tables and figures."""
+    unit: Name | None = None
+    """Follows the label in tables and figures, such as `mg/dL`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -124,6 +128,8 @@ class CategoricalColumn(Strict):
     """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
     expression: _Expression = ""
     """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
+    label: Name | None = None
+    """The column's name in tables and figures."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

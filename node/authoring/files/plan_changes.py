@@ -80,6 +80,7 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
             yield "exposure"
     if column.missing:
         yield f"missing: {_listed(column.missing)}"
+    yield from (f"{key} {text!r}" for key, text in column.model_dump(include={"label", "unit"}).items() if text)
 
 
 def _listed(values: Sequence[str]) -> str:

@@ -64,6 +64,7 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 #   time_grid = "30:3600:30"  the times at which survival curves may step
 #   exposure = true           permits offset(log(column))
 # Both may have `missing` codes, such as [-9, "unknown"]. Empty cells are missing, except in a checkbox.
+# For tables and figures, add label = "Body weight" and, to a numeric column, unit = "kg".
 # To compute columns from others, including those with `date = true`, add a table at the end of the file:
 #   [derived]
 #   bmi = "weight / (height / 100)^2"
