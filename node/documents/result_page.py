@@ -26,6 +26,7 @@ from node.analytics.reports.format1.render.page import UNVERIFIABLE, as_page, fa
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.format4 import build as format4
 from node.analytics.reports.format4 import inputs as inputs4
+from node.analytics.reports.format4.render import page as page4
 from node.analytics.sums.state import Withheld, read_outcome
 from node.base import crypto
 from node.base.codec import encode
@@ -179,7 +180,7 @@ def _asked(record: QueryRecord) -> object:
 def _render(version: int, genesis: Genesis, embedded: Embedded, record: QueryRecord, proof: str) -> tuple[Report, str]:
     report = _report(version, record, embedded.state)
     footer = join(_provenance(genesis, embedded, record), Markup(RESULT.element(version, proof)))
-    return report, as_page(report, footer)
+    return report, (as_page if version < 4 else page4.as_page)(report, footer)
 
 
 def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord) -> Markup:

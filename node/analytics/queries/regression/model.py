@@ -17,6 +17,7 @@ from node.analytics.queries.regression.cells import JOINT_ROWS_MIN, Cells, facto
 from node.analytics.queries.regression.contrasts import estimate_contrast, parse_contrast
 from node.analytics.queries.regression.design import Design, base_values, column_values
 from node.analytics.queries.regression.fitted import Addition, Fitted, finite
+from node.analytics.queries.regression.meta_analysis import MetaAnalysis
 from node.analytics.queries.regression.newton import rounds_max, sum_sizes
 from node.analytics.queries.regression.propensity import Propensity
 from node.analytics.queries.regression.sampling import Sampling, cluster_codes, equal_weights
@@ -67,6 +68,8 @@ class ModelProcedure(Procedure):
             parse_contrast(text, names)
         self._parameters_max = len(names)
         self._additions: list[Addition] = [Anova(analysis, query, len(names))] if query.anova else []
+        if query.meta_analysis:
+            self._additions.append(MetaAnalysis(analysis, query, len(names)))
         self._treatment = None if query.ipw is None else logistic(replace(analysis, query=query.ipw))
         self._propensity = None if self._treatment is None else Propensity(self._treatment)
         self._cells = model_cells(analysis, query) if analysis.is_guarded else factor_cells(analysis, query)
@@ -122,7 +125,7 @@ class ModelProcedure(Procedure):
         if own_cells and frame.rows:
             tables = self._count(frame)
             # If `site` is the only reason for this check, the pooled joint cells cover all that it reveals.
-            plan, has_site = analysis.plan, SITE in self._model.columns
+            plan, has_site = analysis.plan, SITE in self._model.columns and not self._model.meta_analysis
             is_pooled = len(analysis.sites) >= MASKING_SITES_MIN and not self.is_uninformative(frame)
             if has_site and not plan.per_site_rules and is_pooled:
                 tables = {cells: each for cells, each in tables.items() if not cells.is_joint}
@@ -135,6 +138,12 @@ class ModelProcedure(Procedure):
             return (
                 "The fit would rest on fewer than 3 of a site's rows. A term may separate the outcomes, or a column "
                 "may have extreme values. Remove such a term, or use log() or sqrt() of a skewed column."
+            )
+        if rule in (Rule.CELL_SIZE, Rule.PARAMETERS) and self._model.meta_analysis:
+            return (
+                f"With --meta-analysis, every site needs {self.analysis.k} rows, or none, in each outcome class and "
+                "each cell of a term, and three rows per parameter. Remove terms, or omit --meta-analysis. An exact "
+                "study has no such rules."
             )
         if rule in (Rule.CELL_SIZE, Rule.PARAMETERS) and SITE in self._model.columns:
             return self._explain_site(rule)

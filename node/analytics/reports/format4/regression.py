@@ -7,8 +7,10 @@ from scipy import special
 
 from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number_cell, p_cell, text_cell
 from node.analytics.reports.format1.regression import Style, _infer, _tables, describe_event, finite
-from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.format1.report import Cell, Forest, Report, Table
 from node.analytics.reports.format4.inputs import Analysis, Cox, Glm, Result
+from node.analytics.reports.format4.meta_analysis import add_meta_analysis
+from node.analytics.reports.format4.term_labels import label_forest
 
 _HIDDEN = Cell(None, "*")
 _IMBALANCE = 0.1
@@ -49,6 +51,10 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
         warnings=tuple(_warnings(report, result, style)),
         json=report.json | json | {"nobs": int(result.get("nobs", result["rows"]))},
     )
+    if isinstance(report.figure, Forest):
+        report = replace(report, figure=label_forest(report.figure, result, analysis))
+    if "site_estimates" in result:
+        report = add_meta_analysis(report, result, analysis, style)
     if query.cluster is not None:
         report = _add(report, {"clusters": None if result["clusters"] is None else int(result["clusters"])})
     if query.weights is not None:

@@ -1,0 +1,117 @@
+"""The forest plot of a meta-analysis. Each row also has its numbers as text."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from node.analytics.reports.format1.numbers import percent, stable
+from node.analytics.reports.format1.render.axes import Axis, horizontal, ratio_ticks, round_ticks
+from node.analytics.reports.format1.render.drawing import (
+    LINE,
+    MARGIN,
+    MUTED,
+    Drawing,
+    line,
+    paragraph,
+    text,
+    trace,
+    width_of,
+    wrapped,
+)
+from node.analytics.reports.format1.render.forest import (
+    GAP,
+    LABEL_WIDTH_MAX,
+    PADDING,
+    PLOT_WIDTH,
+    _interval,
+    _linear_range,
+    _ratio_range,
+    _text,
+)
+from node.analytics.reports.format1.render.markup import Markup, join, tag
+from node.analytics.reports.format1.report import Estimate, Forest
+
+_WEIGHT_WIDTH: Final = 64
+_SQUARE_MAX: Final = 18
+"""The side of a square with all the weight."""
+
+
+@dataclass(frozen=True, slots=True)
+class Row(Estimate):
+    """A site's estimate or the pooled one, with its weight in percent. Without an estimate, the value is NaN."""
+
+    weight: float | None
+    is_pooled: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Panel:
+    """The estimates of one coefficient."""
+
+    title: str
+    rows: tuple[Row, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Panels(Forest):
+    """A forest plot for each coefficient, each with its own axis."""
+
+    panels: tuple[Panel, ...]
+
+
+def draw_panels(figure: Panels) -> Drawing:
+    """The panels below each other, with common columns."""
+    rows = [row for panel in figure.panels for row in panel.rows]
+    null, heading = int(figure.is_ratio), f"{figure.x_label} (95% CI)"
+    left = MARGIN + GAP + min(1.1 * max(width_of(row.label) for row in rows), LABEL_WIDTH_MAX)
+    numbers = left + PLOT_WIDTH + GAP + 1.1 * max(width_of(heading), *(width_of(_numbers(row, null)) for row in rows))
+    right, y, parts, descriptions = numbers + _WEIGHT_WIDTH, float(MARGIN), [], []
+    for panel in figure.panels:
+        title = wrapped(panel.title, (left + PLOT_WIDTH - MARGIN) / 1.1)
+        parts.append(paragraph(MARGIN, y, title, font_weight="bold"))
+        top = y = y + LINE * len(title) + 4
+        parts += [
+            text(x, top - 11.5, name, "end", font_weight="bold") for x, name in ((numbers, heading), (right, "Weight"))
+        ]
+        axis = _axis(Forest(figure.x_label, figure.is_ratio, panel.rows), left)
+        for row in panel.rows:
+            lines, weight = wrapped(row.label, LABEL_WIDTH_MAX), "bold" if row.is_pooled else "normal"
+            middle = y + (LINE * len(lines) + PADDING) / 2
+            share = "" if row.weight is None else percent(row.weight / 100)
+            parts += [paragraph(MARGIN, y + PADDING / 2, lines, font_weight=weight), _marker(row, axis, middle)]
+            parts += [
+                text(x, middle, said, "end", font_weight=weight)
+                for x, said in ((numbers, _numbers(row, null)), (right, share))
+            ]
+            y += LINE * len(lines) + PADDING
+        scale, bottom = horizontal(axis, y + 4, figure.x_label + " (log scale)" * figure.is_ratio)
+        parts += [line((MARGIN, top), (right, top)), scale]
+        parts.append(line((axis.at(null), top), (axis.at(null), y + 4), stroke=MUTED, stroke_dasharray="3 3"))
+        descriptions.append(f"{panel.title}: {'; '.join(f'{row.label} {_numbers(row, null)}' for row in panel.rows)}.")
+        y = bottom + MARGIN
+    return Drawing(right + MARGIN, y, join(*parts), f"Forest plot. {figure.x_label}. {' '.join(descriptions)}")
+
+
+def _axis(forest: Forest, left: float) -> Axis:
+    ticks: Sequence[float] = (
+        ratio_ticks(*_ratio_range(forest)) if forest.is_ratio else round_ticks(*_linear_range(forest))
+    )
+    return Axis(ticks[0], ticks[-1], ticks, left, left + PLOT_WIDTH, forest.is_ratio)
+
+
+def _numbers(row: Row, null: int) -> str:
+    return "No estimate" if math.isnan(row.value) else _text(row, null)
+
+
+def _marker(row: Row, axis: Axis, y: float) -> Markup:
+    """A diamond for the pooled estimate, or an interval with a square whose area shows its weight."""
+    if row.low is None or row.high is None or row.weight is None or not axis.low <= stable(row.value) <= axis.high:
+        return _interval(row, axis, y)
+    x = axis.at(row.value)
+    if row.is_pooled and axis.low <= stable(row.low) and stable(row.high) <= axis.high:
+        return tag("path", d=trace([(axis.at(row.low), y), (x, y - 7), (axis.at(row.high), y), (x, y + 7)]) + "Z")
+    side = max(_SQUARE_MAX * math.sqrt(row.weight / 100), 3)
+    # A value beyond the axis makes format 1 omit its marker.
+    whiskers = _interval(Estimate(row.label, math.inf, row.low, row.high), axis, y)
+    return join(whiskers, tag("rect", x=x - side / 2, y=y - side / 2, width=side, height=side))
