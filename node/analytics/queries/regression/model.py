@@ -354,6 +354,7 @@ class ModelProcedure(Procedure):
     def _explain_domain(self) -> str:
         """A veto cannot say which requirement failed, so this lists them, the likeliest first."""
         model, needs, entry = self._model, self._needs(), ""
+        needs += [f"{text} must be finite" for text in model.computed_columns if self.analysis.is_numeric(text)]
         if not needs:
             return "A site has values that are too large for this model. Declare them as `missing` codes in the study."
         if isinstance(model, Cox) and model.start is not None:
