@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.design import base_values
-from node.analytics.spec.formula.levels import event_code, level_numbers
+from node.analytics.spec.formula.levels import event_code, is_factor, level_numbers
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Term, Variable, quote, term_label
@@ -225,8 +225,8 @@ def _is_number(analysis: Analysis, name: str) -> bool:
     """Whether the model uses a column only as a number, however the plan declares it. Two values form two cells."""
     if analysis.is_numeric(name):
         return True
-    is_factor = name == SITE or Variable(column=name, transform="factor") in _model(analysis).variables
-    return not is_factor and len(level_numbers(analysis.levels(name))) > 2
+    has_indicators = any(each.column == name and is_factor(analysis.plan, each) for each in _model(analysis).variables)
+    return not (name == SITE or has_indicators) and len(level_numbers(analysis.levels(name))) > 2
 
 
 def _is_compared(analysis: Analysis, name: str) -> bool:
