@@ -28,6 +28,7 @@ _MEANS: Final = tuple(f"{kind}_{arm}" for kind in ("mean", "weighted_mean") for 
 class _Covariate:
     """A number, or with a level the indicator of that level."""
 
+    label: str
     column: str
     level: int | None = None
 
@@ -93,7 +94,7 @@ class Propensity:
         spread = math.sqrt((variances[0] + variances[1]) / 2)
         shown = [None if is_hidden else finite(each) for each in (*means, *weighted)]
         smd, weighted_smd = (finite((each[1] - each[0]) / spread) if spread else None for each in (means, weighted))
-        record = {"variable": covariate.column, "level": level, **dict(zip(_MEANS, shown, strict=True))}
+        record = {"variable": covariate.label, "level": level, **dict(zip(_MEANS, shown, strict=True))}
         return record | {"smd": smd, "weighted_smd": weighted_smd}
 
     def _list_covariates(self) -> Iterator[_Covariate]:
@@ -102,11 +103,14 @@ class Propensity:
             name = variable.column
             levels = 0 if analysis.is_numeric(name) else len(analysis.levels(name))
             if levels == 2:
-                yield _Covariate(name, 1)
+                yield _Covariate(name, name, 1)
             elif is_factor(analysis.plan, variable):
-                yield from (_Covariate(name, level) for level in range(levels))
+                yield from (_Covariate(name, name, level) for level in range(levels))
             else:
-                yield _Covariate(name)
+                # A spline's column has its argument.
+                yield _Covariate(
+                    analysis.plan.column(name).expression if variable.transform == "spline" else name, name
+                )
 
     def _is_treated(self, frame: Frame) -> NDArray[np.bool_]:
         return np.asarray(frame.codes[self._query.outcome] == event_code(self._analysis.plan, self._query))

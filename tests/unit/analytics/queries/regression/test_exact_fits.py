@@ -3,15 +3,21 @@
 import csv
 import io
 import json
+from contextlib import nullcontext, suppress
+from dataclasses import replace
 
 import numpy as np
 import pytest
 
 from node.analytics.errors import AnalyticsError, Blocked
-from node.analytics.queries.registry import procedure_for
+from node.analytics.queries.local import run_locally
+from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.queries.regression.contrasts import parse_contrast
+from node.analytics.reports.build import build_report
 from node.analytics.reports.output import render
-from node.analytics.spec.formula.models import glm_query
+from node.analytics.spec.formula.models import cox_query, glm_query, with_options
+from node.analytics.spec.query import Safeguards
+from node.analytics.sums.state import Answered
 from tests.unit.analytics.queries.regression.exact_reference import RECORDED, visits
 from tests.unit.analytics.queries.regression.tables import Study, patients
 
@@ -189,3 +195,30 @@ def test_contrast_is_parsed_with_rs_names(text, expected):
 def test_invalid_contrast_is_rejected(text):
     with pytest.raises(AnalyticsError, match="In the contrast"):
         parse_contrast(text, NAMES)
+
+
+@pytest.mark.parametrize(("ipw", "is_blocked"), [("treated ~ age + sex", False), ("treated ~ blood", True)])
+def test_balance_table_obeys_the_fewest_sites_per_group(ipw, is_blocked):
+    query = with_options(glm_query("score ~ 1", EXACT.plan), EXACT.plan, ipw=ipw)
+    analysis = replace(EXACT.analysis(query), safeguards=Safeguards(sites_min=3))
+
+    with pytest.raises(Blocked, match="rows at 3 sites") if is_blocked else nullcontext():
+        assert run_locally(analysis, EXACT.frames)["balance"]
+
+
+@pytest.mark.parametrize("formula", ["ill ~ arm + age", "Surv(stop, dead) ~ arm + age + cluster(id)"])
+def test_false_sums_end_a_query_without_a_crash(formula):
+    query = (cox_query if "Surv" in formula else glm_query)(formula, EXACT.plan)
+    query = with_options(query, EXACT.plan, ipw="treated ~ age + sex", anova=True, contrasts=["armb - armc"])
+    analysis, random = EXACT.analysis(query), np.random.RandomState(0)
+    computation = computation_for(analysis)
+    for forged in range(1, 16):
+        state, sums = computation.initial(), 0
+        with suppress(Blocked):
+            while computation.outcome(state) is None:
+                total = sum(computation.contribute(state, frame, None).astype(np.int64) for frame in EXACT.frames)
+                if (sums := sums + 1) == forged:
+                    total[random.choice(np.flatnonzero(total), 3)] *= random.choice([-1, 0, 2])
+                state = computation.advance(state, total)
+        if isinstance(state, Answered):
+            assert render(build_report(state.result, analysis), "html")
