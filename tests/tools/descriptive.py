@@ -107,3 +107,22 @@ def trial(rows: int = 240) -> dict[str, list]:
         "cost": [max(value - 40, 0) ** 3 / 4 for value in draw(5000, 100)],
         "stamp": [1e12 + value / 4 for value in draw(6000, 30)],
     }
+
+
+UNEVEN_SITES = [0] * 110 + [1] * 70 + [2] * 57 + [3] * 3
+
+
+def uneven_trial() -> dict[str, list]:
+    """`trial` for `UNEVEN_SITES`, with outcomes and rare levels. Site 1 lacks stage I, and site 2 has only women."""
+    columns, sites = trial(), UNEVEN_SITES
+    noise = [pow(at + 7000, 5, 1_000_003) % 1000 / 7 for at in range(len(sites))]
+    columns["stage"] = ["II" if (s, x) == (1, "I") else x for s, x in zip(sites, columns["stage"], strict=True)]
+    columns["sex"] = ["F" if site == 2 else sex for site, sex in zip(sites, columns["sex"], strict=True)]
+    score = [round(x + age * (1 - site), 9) for x, age, site in zip(noise, columns["age"], sites, strict=True)]
+    return columns | {
+        "score": score,
+        "days": [1 + (x * 9 + 600) // 10 for x in score],
+        "died": ["yes" if pow(at + 9000, 5, 1_000_003) % 300 < x + 130 else "no" for at, x in enumerate(score)],
+        "ward": ["a" if at < 2 else "b" if at == 9 else "cd"[at % 2] for at in range(len(sites))],
+        "rare": ["yes" if at in (4, 50) else "" if at == 7 else "no" for at in range(len(sites))],
+    }

@@ -23,7 +23,7 @@ class CorrelationProcedure(Procedure):
         assert isinstance(analysis.query, Correlation)
         analysis.require_exact(
             "A correlation matrix",
-            "one row's extreme value could reveal its other values (`stats glm` checks for that)",
+            "an extreme row could show its other values (`stats glm` checks for that)",
         )
         self._names = names = analysis.query.variables
         for at, name in enumerate(names):

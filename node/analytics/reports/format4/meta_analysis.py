@@ -1,4 +1,4 @@
-"""Pools the sites' estimates with random effects (DerSimonian and Laird 1986), as `metafor::rma(method = "DL")` does."""
+"""Pools the sites' estimates with random effects, as `metafor::rma(method = "DL")` (DerSimonian and Laird 1986)."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -30,9 +30,7 @@ _REASONS: Final = {
     "infinite": "the estimate is infinite, as when a group has no events",
     "too-few-rows": "it has too few rows or clusters for a standard error",
 }
-_FIGURE: Final = (
-    "squares are the sites' estimates, with areas proportional to their weights; diamonds are the pooled ones"
-)
+_FIGURE: Final = "the area of a square shows the weight of its site, and a diamond is a pooled estimate"
 
 
 def add_meta_analysis(report: Report, result: Result, analysis: Analysis, style: Style) -> Report:

@@ -124,7 +124,7 @@ def _warnings(result: Result, table: Table, analysis: Analysis) -> Iterator[str]
         yield (
             hidden_note(analysis)
             if analysis.is_guarded
-            else f"* A count of 1 to {k - 1} rows, or one that would reveal such a count. SMDs and tests use all counts."
+            else f"* Hidden, because it is below {k} or would reveal such a count. SMDs and tests use all counts."
         )
     for variable in variables if analysis.is_guarded and result["by"] != SITE else ():
         name, groups = variable["name"], variable["groups"]
