@@ -71,7 +71,7 @@ def _selection(analysis: Analysis) -> Iterator[tuple[str, str]]:
 
 def _empty_sites(result: Result) -> Iterator[str]:
     if result.get("has_empty_site"):
-        names = ", ".join(result.get("empty_sites", ())) or "at least one of the listed sites"
+        names = ", ".join(result.get("empty_sites", ())) or "one or more sites"
         yield f"There are no usable rows at {names}, so the result describes only the other sites."
 
 

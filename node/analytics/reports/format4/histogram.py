@@ -1,5 +1,22 @@
 """The report of a histogram."""
 
-from node.analytics.reports.format1.histogram import report
+from dataclasses import replace
 
-__all__ = ["report"]
+from node.analytics.reports.format1 import histogram
+from node.analytics.reports.format1.descriptive import count_or_hidden
+from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format4.inputs import Analysis, Result
+
+
+def report(result: Result, analysis: Analysis) -> Report:
+    """The rows in each bin and group. An exact study may hide some."""
+    groups = result["groups"]
+    if not any(None in group["counts"] for group in groups):
+        return histogram.report(result, analysis)
+    drawn = [group | {"counts": [count or 0 for count in group["counts"]]} for group in groups]
+    earlier = histogram.report(result | {"groups": drawn}, analysis)
+    (table,) = earlier.tables
+    lines = zip(table.rows, *(group["counts"] for group in groups), strict=True)
+    rows = tuple((row[0], *map(count_or_hidden, counts)) for row, *counts in lines)
+    warning = f"* Hidden, because it is below {analysis.k} or would reveal such a count. The figure has no bar there."
+    return replace(earlier, tables=(replace(table, rows=rows),), warnings=(warning,), json=dict(result))

@@ -1,0 +1,203 @@
+"""Exact studies on members' daemons. The analyst and the approvals bypass the client's checks unless they use one."""
+
+import asyncio
+import html
+
+import pytest
+from typer.testing import CliRunner
+
+from node.analytics.spec.descriptive import Count, Crosstab
+from node.analytics.spec.recipe import encode_recipe
+from node.analytics.spec.regression import Glm, Variable
+from node.api import DaemonRefused, InvalidArgument
+from node.base.codec import encode
+from node.base.types import ZERO_DIGEST
+from node.cli.main import lepton
+from node.common.disclosures import EXACT_RISKS
+from node.documents.result_page import verify_page
+from node.engine.training.egress import EgressPolicy
+from node.ledger.contracts import studies
+from node.operator import AWAITS_SECOND, OperatorRefusal
+from tests.members.test_two_approvers import ANA, BEN, TWO, by
+from tests.members.test_web import dashboard
+from tests.members.test_web_studies import confirmed, write_genesis
+from tests.tools.sharing import client
+from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
+
+pytestmark = pytest.mark.slow
+
+EXACT = {"disclosure": "exact"}
+ACCEPT = {"accept_exact": True}
+UNACCEPTED = "could compute individual values.*pass --accept-exact"
+
+
+async def start_exact(net, **terms):
+    await net.propose(EXACT, **terms)
+    for org in net.plans[net.id][1]:
+        await net.approve(org, choices=ACCEPT)
+    return net.id
+
+
+async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an_owner():
+    async with study_cluster(3, analyst=False) as net:
+        write_rows(net.cluster["m3"], rows_of("m3")[:1] * 2)
+        first = await start_exact(net)
+
+        results = [await net.run(Count(where=(f"age >= {age}",))) for age in (20, 21, 86)]
+        await net.submit("m3", studies.CONTRACT, "withdraw", studies.Withdraw(first, ""))
+        await net.propose(EXACT, amends=first, owners=("m1", "m2"))
+        for org in ("m1", "m2"):
+            await net.approve(org, "")
+        table = await net.run(Crosstab(row="sex", column="site", where=("score is not missing",)))
+
+        assert [each["result"] and each["result"]["rows"] for each in results] == [132, 128, None]
+        assert (results[1]["result"]["empty_sites"], results[2]["rule"]) == (["m3"], "cohort-size")
+        assert table["result"]["counts"] == [[29, 34], [30, 35]]
+
+
+async def test_only_an_exact_version_that_took_effect_lets_the_others_continue_without_an_owner():
+    async with study_cluster(2, analyst=False) as net:
+
+        async def leave_out_m2():
+            await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))
+            await net.propose(EXACT, amends=net.id, owners=("m1",))
+
+        await net.start(amends=await start_exact(net))
+        await net.run()
+        with pytest.raises(AssertionError, match="with and without m2"):
+            await leave_out_m2()
+        await net.propose(EXACT, amends=net.id)
+        await net.approve("m2", choices=ACCEPT)
+        with pytest.raises(AssertionError, match="with and without m2"):
+            await leave_out_m2()
+        await start_exact(net, amends=net.id)
+        await leave_out_m2()
+        await net.approve("m1", "")
+
+        assert (await net.run())["result"]["rows"] == 60
+
+
+async def test_owners_of_a_guarded_study_refuse_what_only_exact_studies_permit():
+    async with study_cluster(1) as net:
+        await net.start()
+
+        for query in (Count(where=("age >= 50",)), Glm(response=Variable(column="age"), weights="score")):
+            summary = await net.ended(await net.ask(name=query.kind, recipe=encode_recipe(query, 2)))
+
+            assert (summary["state"], summary["round"]) == ("refused", 0)
+            assert "needs an exact study" in summary["reason"]
+
+
+async def test_acceptance_is_required_and_carries_over_only_between_exact_versions():
+    async with study_cluster(1) as net:
+        await net.propose()
+        await net.approve("m1", choices=ACCEPT)
+        await net.run()
+        for disclosure, needs_acceptance in ("exact", True), ("exact", False), ("guarded", False), ("exact", True):
+            await net.propose({"disclosure": disclosure}, amends=net.id)
+            if needs_acceptance:
+                with pytest.raises(OperatorRefusal, match=UNACCEPTED):
+                    await net.approve("m1", "")
+            await net.approve("m1", "", choices=ACCEPT if needs_acceptance else {})
+
+        await net.submit("m1", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))
+        await net.propose(EXACT, amends=net.id)
+        with pytest.raises(OperatorRefusal, match=UNACCEPTED):
+            await net.approve("m1", "")
+
+
+async def test_an_approval_that_bypasses_the_daemon_answers_no_query():
+    async with study_cluster(1) as net:
+        approval = encode(studies.Approve(await net.propose(EXACT), ZERO_DIGEST, 60))
+        outcome = await net.calls("m1").submit(net.id, studies.CONTRACT, "approve", approval)
+        await net.cluster.until_height(outcome.height, WAIT_S)
+
+        assert (await net.ended(await net.ask()))["state"] == "refused"
+
+
+async def test_exact_queries_leave_a_guarded_study_of_the_table_untrimmed_and_approval_warns():
+    async with study_cluster(1) as net:
+        exact = await start_exact(net)
+        await net.run(Count(where=("age >= 51",)))
+        await net.propose()
+
+        notes = (await net.approve("m1")).notes
+        result = (await net.run(Count(cohort="older")))["result"]
+
+        assert any(f"also in exact studies ({exact.hex()[:8]})" in note for note in notes)
+        assert (result["rows"], result["trimmed"]) == (30, False)
+
+
+async def test_the_egress_policy_forbids_exact_studies_even_after_approval():
+    async with study_cluster(1, settings={"egress": {"k_min": 5}}) as net:
+        data = net.calls("m1").data
+        with pytest.raises(OperatorRefusal, match=r"egress\.k_min is 5.*allow_exact = true"):
+            await start_exact(net)
+        data._egress = EgressPolicy(k_min=5, allow_exact=True)
+        await start_exact(net)
+        data._egress = EgressPolicy(allow_exact=False)
+
+        summary = await net.ended(await net.ask())
+
+        assert (summary["state"], "egress.allow_exact is false" in summary["reason"]) == ("refused", True)
+
+
+async def test_before_protocol_4_neither_clients_nor_owners_accept_an_exact_study():
+    async with study_cluster(1, analyst=False, protocol=3) as net, client(net.cluster["m1"]) as m1:
+        guarded = (await net.start()).hex()
+
+        with pytest.raises(InvalidArgument, match=r"`disclosure` needs protocol version 4.*network upgrade"):
+            await m1.studies.amend(guarded, disclosure="exact")
+        with pytest.raises(OperatorRefusal, match="`disclosure` needs protocol version 4"):
+            await start_exact(net)
+        assert (await m1.stats.count(study=guarded)).json["rows"] == 60
+
+
+async def test_the_second_approver_sees_and_repeats_the_acceptance():
+    async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as m1:
+        study = (await net.propose(EXACT)).hex()
+
+        assert (await by(ANA, m1.studies.approve(study, "rows.csv", accept_exact=True))).code == AWAITS_SECOND
+        with pytest.raises(DaemonRefused, match=UNACCEPTED):
+            await by(BEN, m1.studies.approve(study, "rows.csv"))
+        m1._session.__dict__["confirm"] = (questions := []).append
+        assert (await by(BEN, m1.approvals.confirm(study))).accepted
+        assert {*EXACT_RISKS, "options: --accept-exact"} <= {*questions[0].notes}
+
+
+async def test_the_command_needs_acceptance_despite_yes_and_saves_a_verifiable_page(tmp_path):
+    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]):
+        root, file, page = net.cluster["m1"].folder.root, tmp_path / "study.toml", tmp_path / "count.html"
+        write_genesis(net.cluster)
+
+        async def run(*words):
+            return await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(root), *map(str, words)])
+
+        await run("study", "new", root / "rows.csv", "--disclosure", "exact", "--out", file)
+        proposed = await run("study", "propose", file)
+        approve = "study", "approve", net.read("m1", "studies")[0]["id"]
+        refused = await run(*approve, "--data", "rows.csv", "--yes")
+        await run(*approve, "--data", "rows.csv", "--yes", "--accept-exact")
+        counted = await run("stats", "count", "--where", "age >= 50", "--out", page)
+        local = await run("stats", "count", "--where", "age >= 50", "--data", root / "rows.csv")
+
+        assert "--data FILE --accept-exact" in proposed.output
+        assert (refused.exit_code, "--accept-exact" in refused.output + str(refused.exception)) == (1, True)
+        assert all("30 (30 not meeting age >= 50)" in each.output for each in (counted, local))
+        assert verify_page(page, net.cluster.genesis).result["rows"] == 30
+
+
+async def test_the_dashboard_explains_an_exact_study_and_asks_for_acceptance():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, _, browser):
+        fields = {"study": (await net.propose(EXACT)).hex(), "data": "data/rows.csv"}
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        write_rows(m1, rows_of("m1"), fields["data"])
+
+        page = html.unescape((await browser.open(f"/studies/{fields['study']}"))[2])
+        status, _, refusal = await browser.open("/do/studies.approve", fields)
+        prompt = await confirmed(browser, "studies.approve", fields | {"accept_exact": "yes"})
+
+        assert 'name="accept_exact" value="yes" required' in page
+        assert all(risk in text for risk in EXACT_RISKS for text in (page, prompt))
+        assert (status, "accept-exact" in refusal) == (422, True)
+        assert net.read("m1", "study", study=fields["study"])["state"] == "active"

@@ -1,0 +1,198 @@
+"""Row selection, counts, tables and drafts of exact studies."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from scipy import stats
+
+from node.analytics.data.amending import amend, fit_to_data
+from node.analytics.data.choices import NO_CHOICES, Choices
+from node.analytics.data.drafting import draft_plan
+from node.analytics.data.site import open_site
+from node.analytics.errors import AnalyticsError, Rule
+from node.analytics.queries.independence import chi_square, fisher
+from node.analytics.queries.registry import procedure_for
+from node.analytics.queries.validate import frame_of
+from node.analytics.reports.build import build_report
+from node.analytics.reports.output import FORMATS, render
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram
+from node.analytics.spec.plan import encode_plan
+from node.analytics.spec.query import Analysis, Safeguards
+from node.analytics.spec.validation import Validate
+from node.ledger.contracts.studies.store import is_exact
+from tests.tools.descriptive import run_federated, table_rows
+from tests.tools.site_tables import NUMERIC, levels, plan_of, table
+
+GUARDED = plan_of({"age": NUMERIC | {"cuts": (30.0, 50.0, 58.0)}, "bp": NUMERIC, "sex": levels("F", "M")})
+EXACT = amend(GUARDED, disclosure="exact")
+SITES = {
+    "a": {"age": range(20, 60), "bp": [None, None, *range(38)], "sex": "FM" * 20},
+    "b": {"age": [None, 61, 62], "bp": [1, 2, None], "sex": "FFM"},
+    "c": {"age": [25], "bp": [7], "sex": "M"},
+}
+
+
+def ask(query, plan=EXACT, sites=SITES, choices=NO_CHOICES, **options):
+    analysis = Analysis(plan, query, tuple(sites), **options)
+    opened = [open_site(table(columns), plan, choices) for columns in sites.values()]
+    run = run_federated(analysis, [site.select(query, at).frame for at, site in enumerate(opened)])
+    return run, build_report(run.outcome.result, analysis) if hasattr(run.outcome, "result") else None
+
+
+def test_each_reason_for_exclusion_is_counted_in_order_and_tiny_sites_take_part():
+    _, report = ask(Histogram(column="age", where=("bp is not missing", "sex == M")))
+
+    assert (report.json["rows"], report.json["excluded"], report.json["trimmed"]) == (20, 24, False)
+    assert dict(report.facts)["Rows excluded"] == "24 (3 with bp missing; then 21 not meeting sex == M)"
+    assert report.json["exclusions"][0] == {"reason": "missing", "subject": "bp", "rows": 3}
+    assert "There are no usable rows at b, so the result describes only the other sites." in report.warnings
+
+
+def test_a_small_exclusion_is_hidden_with_its_total_unless_it_is_of_missing_values():
+    filtered, incomplete = (ask(Count(where=(text,)))[1] for text in ("age < 60", "age > 0"))
+
+    assert (filtered.json["excluded"], incomplete.json["excluded"]) == (None, 1)
+    assert dict(filtered.facts)["Rows excluded"] == "* (1 with age missing; then fewer than 5 not meeting age < 60)"
+    assert all(render(filtered, kind) for kind in FORMATS)
+
+
+def test_dropped_rows_and_rows_with_a_missing_value_can_be_counted():
+    sites = {"a": {"age": [None] * 6 + [1] * 14, "bp": [1] * 10 + [None] * 10, "sex": "F" * 20}}
+
+    _, report = ask(Count(where=("bp is missing",)), sites=sites, choices=Choices(drop_incomplete=("age",)))
+
+    assert (report.json["rows"], report.json["dropped"]) == (10, True)
+    assert report.json["exclusions"][0] == {"reason": "dropped", "subject": "", "rows": 6}
+
+
+def test_no_sum_follows_the_count_of_fewer_than_k_rows_and_none_looks_like_few():
+    runs = [ask(Histogram(column="age", where=(f"age > {age}",)))[0] for age in (57, 99)]
+
+    assert runs[0].files == runs[1].files
+    assert (len(runs[0].files), runs[0].outcome.rule) == (1, Rule.COHORT_SIZE)
+    assert ask(Count(where=("age > 56",)))[1].json["rows"] == 5
+
+
+def test_a_policy_on_contributors_applies_and_keeps_empty_sites_anonymous():
+    query = Count(where=("age > 50",))
+
+    (_, two), (three, _) = (ask(query, safeguards=Safeguards(sites_min=least)) for least in (2, 3))
+
+    assert (two.json["has_empty_site"], two.json["empty_sites"]) == (True, [])
+    assert three.outcome.rule == Rule.CONTRIBUTORS
+
+
+def test_a_guarded_result_warns_about_an_empty_site_without_saying_which_or_how_many():
+    full, empty = SITES["a"], SITES["a"] | {"age": [None] * 40}
+    plan, query = amend(GUARDED, cohort="aged", complete=["age"]), Count(cohort="aged")
+
+    reports = [
+        ask(query, plan, dict(zip("abc", sites, strict=True)))[1]
+        for sites in ((full, full, empty), (empty, empty, full))
+    ]
+
+    assert reports[0].warnings == reports[1].warnings
+    assert "no usable rows at one or more sites" in reports[0].warnings[0]
+    assert "empty_sites" not in reports[0].json
+
+
+def test_trimmed_and_merged_results_name_the_remedy():
+    plan, sites = amend(GUARDED, cohort="bp", complete=["bp"]), {"a": SITES["a"]}
+
+    for query in (Count(cohort="bp"), Histogram(column="age")):
+        assert ask(query, plan, sites)[1].warnings[0].endswith("lepton study amend --disclosure exact")
+
+
+@pytest.mark.parametrize("cells", [[[2, 30], [25, 20]], [[1, 2, 0], [9, 12, 30], [20, 7, 8], [11, 12, 13]]])
+def test_a_crosstab_hides_small_counts_and_tests_all_of_them(cells):
+    columns = table_rows(cells)
+    plan = amend(plan_of({name: levels(*sorted(set(columns[name]))) for name in "ab"}), disclosure="exact")
+    sites = {site: {name: values[at::3] for name, values in columns.items()} for at, site in enumerate("xyz")}
+
+    result = ask(Crosstab(row="a", column="b"), plan, sites)[1].json
+
+    expected = stats.chi2_contingency(cells)
+    assert (result["chi_square"]["statistic"], result["chi_square"]["p"]) == pytest.approx(expected[:2])
+    lines = [[*row, total] for row, total in zip(result["counts"], result["row_totals"], strict=True)]
+    lines.append([*result["column_totals"], result["rows"]])
+    for line in (*lines, *zip(*lines, strict=True)):
+        assert line.count(None) != 1
+        assert not any(0 < count < 5 for count in line if count is not None)
+    assert all(shown in (None, count) for shown, count in zip(np.ravel(result["counts"]), np.ravel(cells), strict=True))
+    assert (result["merged"], len(result["row_levels"])) == (False, len(cells))
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [[[2, 30], [25, 20]], [[3, 3], [3, 3]], [[0, 4], [4, 0]], [[1, 90_000], [40, 110_000]], [[1, 9000], [9000, 1]]],
+)
+def test_the_tests_of_a_table_with_hidden_cells_equal_scipys(cells):
+    assert fisher(np.array(cells))["p"] == pytest.approx(stats.fisher_exact(cells).pvalue, rel=1e-9, abs=1e-300)
+    assert chi_square(np.array(cells))["statistic"] == pytest.approx(stats.chi2_contingency(cells).statistic)
+
+
+def test_a_histogram_keeps_its_bins_and_hides_the_small_ones():
+    _, report = ask(Histogram(column="age"))
+
+    # The last bin has 4 rows, which the total would reveal if it alone were hidden.
+    assert (report.json["cuts"], report.json["groups"][0]["counts"]) == ([30, 50, 58], [11, 20, None, None])
+    assert [row[1].text for row in report.tables[0].rows] == ["11", "20", "*", "*"]
+    assert all(render(report, kind) for kind in FORMATS)
+
+
+def test_a_validation_accepts_a_tiny_site_and_a_dominant_error():
+    labels = [np.array([0.0, 1, 2, 3, 1000]), np.array([5.0])]
+    frames = [frame_of(each.tobytes(), np.zeros_like(each).tobytes(), 20) for each in labels]
+    analysis = Analysis(EXACT, Validate(job="3f9a" * 16, task="regression", outcome="bp"), ("a", "b"))
+
+    report = build_report(run_federated(analysis, frames).outcome.result, analysis)
+
+    assert (report.json["rows"], report.json["excluded"], report.warnings) == (6, 40, ())
+    assert report.json["mean_absolute_error"] == pytest.approx(1011 / 6)
+    assert run_federated(replace(analysis, plan=GUARDED), frames).outcome.rule == Rule.COHORT_SIZE
+
+
+@pytest.mark.parametrize(
+    ("plan", "query", "version", "message"),
+    [
+        (GUARDED, Count(where=("age > 1",)), 2, "--where needs an exact study.*--disclosure exact"),
+        (EXACT, Count(where=("agee > 1",)), 2, "agee"),
+        (EXACT, Count(where=("sex > 1",)), 2, "is categorical"),
+        (EXACT, Count(where=("age > 1 & bp > 1",)), 2, "one comparison for each condition"),
+        (EXACT, Validate(job="0" * 64, task="binary", outcome="", where=("age > 1",)), 2, "takes no --where"),
+        (EXACT, Count(), 1, "`disclosure` needs protocol version 4"),
+        (GUARDED, Count(where=("age > 1",)), 1, "`where` needs protocol version 4"),
+    ],
+)
+def test_invalid_queries_are_rejected(plan, query, version, message):
+    with pytest.raises(AnalyticsError, match=message):
+        procedure_for(Analysis(plan, query, ("a",), version=version))
+
+
+def test_plans_have_two_levels_which_the_ledger_can_tell_apart():
+    assert [is_exact(encode_plan(amend(plan, k=9))) for plan in (GUARDED, EXACT)] == [False, True]
+    with pytest.raises(AnalyticsError, match="differentially private statistics are not available yet"):
+        amend(GUARDED, disclosure="private")
+    with pytest.raises(AnalyticsError, match="'bp is missing' needs an exact study"):
+        amend(GUARDED, where=["bp is missing"])
+
+
+def test_other_sites_fit_the_draft_despite_decimals_and_rare_levels():
+    own = {
+        "weight": [50 + at % 17 for at in range(40)],
+        "stage": [1, 2] * 19 + [3, 3],
+        "arm": ["A", "B"] * 19 + ["C", "A"],
+        "region": ["north"] * 40,
+        "name": [f"person {at // 2}" for at in range(40)],
+        "patient_id": [at // 2 for at in range(40)],
+    }
+    other = {"weight": [61.2345], "stage": [4], "arm": ["C"], "region": ["south"], "patient_id": [900]}
+
+    draft = draft_plan(table(own), disclosure="exact")
+
+    assert open_site(table(other), draft.plan).rows == 1
+    assert (draft.plan.disclosure, list(draft.plan.cohorts)) == ("exact", ["all"])
+    assert list(draft.plan.columns) == ["weight", "stage", "arm", "patient_id"]
+    assert any("fewer than 5 rows here have 'C'" in note for note in draft.notes)
+    assert fit_to_data(draft.plan, table(other | {"arm": ["D"]}))[0].categorical("arm").levels == ("A", "B", "C", "D")
