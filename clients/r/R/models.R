@@ -1,0 +1,155 @@
+# R's usual methods for generalized linear models and Cox models.
+
+by_term <- function(fit, key) stats::setNames(field(fit$json$terms, key), field(fit$json$terms, "name"))
+
+is_linear <- function(fit) identical(fit$json$family, "gaussian")
+
+coef.lepton_model <- function(object, ...) by_term(object, "estimate")
+
+vcov.lepton_model <- function(object, ...) {
+  covariance <- object$json[["vcov"]]
+  if (is.null(covariance)) {
+    fail("This result has no covariance matrix. That needs a fit that converged, in a study with ",
+         'disclosure = "exact". summary() and confint() work without it.')
+  }
+  as_matrix(covariance$matrix, unlist(covariance$terms))
+}
+
+confint.lepton_model <- function(object, parm, level = 0.95, ...) {
+  tails <- c(1 - level, 1 + level) / 2
+  quantiles <- stats::qt(tails, if (is_linear(object)) object$json$df_residual else Inf)
+  limits <- stats::coef(object) + outer(by_term(object, "std_error"), quantiles)
+  colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")
+  if (missing(parm)) limits else limits[parm, , drop = FALSE]
+}
+
+# As for `coxph`, a Cox model's sample size is its number of events.
+nobs.lepton_model <- function(object, ...) {
+  (if (inherits(object, "lepton_cox")) object$json$events else object$json$nobs) %or% NA_integer_
+}
+
+logLik.lepton_model <- function(object, ...) {
+  value <- object$json$log_likelihood %or% NA_real_
+  structure(value, df = object$json$rank + is_linear(object), nobs = stats::nobs(object), class = "logLik")
+}
+
+deviance.lepton_glm <- function(object, ...) object$json$deviance %or% NA_real_
+
+df.residual.lepton_glm <- function(object, ...) object$json$df_residual
+
+summary.lepton_model <- function(object, ...) {
+  table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
+  letter <- if (is_linear(object)) "t" else "z"
+  names(table) <- c("Estimate", "Std. Error", paste(letter, "value"), sprintf("Pr(>|%s|)", letter))
+  summary <- list(fit = object)
+  if (inherits(object, "lepton_cox")) {
+    ratio <- exp(table$Estimate)
+    table <- list(coef = table[[1]], `exp(coef)` = ratio, `se(coef)` = table[[2]], z = table[[3]], `Pr(>|z|)` = table[[4]])
+    summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object)))
+    colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", "lower .95", "upper .95")
+  }
+  structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+}
+
+coef.summary.lepton_model <- function(object, ...) object$coefficients
+
+print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 3), ...) {
+  labelled <- function(table) `rownames<-`(table, printable(rownames(table)))
+  say(x$fit$report$title, "\n")
+  stats::printCoefmat(labelled(x$coefficients), digits = digits, P.values = TRUE, has.Pvalue = TRUE, ...)
+  if (!is.null(x$conf.int)) {
+    say("")
+    print(labelled(x$conf.int), digits = digits)
+  }
+  for (table in Filter(function(table) !isTRUE(table$is_data), x$fit$report$tables[-1])) print_table(table, "")
+  print_notes(x$fit)
+  invisible(x)
+}
+
+term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
+
+tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
+  terms <- as_frame(x$json$terms, term_keys)
+  if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
+  effects <- intersect(c("estimate", "conf.low", "conf.high"), names(terms))
+  if (exponentiate) terms[effects] <- exp(terms[effects])
+  terms
+}
+
+glance.lepton_model <- function(x, ...) {
+  own <- if (inherits(x, "lepton_cox")) {
+    c(n = "rows", nevent = "events")
+  } else {
+    c(null.deviance = "null_deviance", df.null = "df_null", "deviance", df.residual = "df_residual")
+  }
+  data.frame(as_frame(list(x$json), own), logLik = c(stats::logLik(x)), AIC = stats::AIC(x), BIC = stats::BIC(x),
+             nobs = stats::nobs(x))
+}
+
+fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
+  if (!inherits(fit, "lepton_model")) fail("fit must be the result of fed_glm() or fed_coxph().")
+  if (!is.character(contrasts) || !length(contrasts)) fail('Give contrasts as strings, such as "stageIII - stageII".')
+  records <- ask_again(fit, contrasts = as_array(contrasts))$json$contrasts
+  estimates <- as_frame(records, c(term_keys, conf.low = "ci_low", conf.high = "ci_high"))
+  effects <- c("estimate", "conf.low", "conf.high")
+  if (exponentiate) estimates[effects] <- exp(estimates[effects])
+  estimates
+}
+
+fed_zph <- function(fit) {
+  if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph().")
+  tests <- as_frame(ask_again(fit, ph_test = TRUE)$json$ph_test, c("term", chisq = "chi_square", "df", "p"))
+  data.frame(tests[-1], row.names = tests$term)
+}
+
+drop1.lepton_model <- function(object, scope, ...) {
+  if (!missing(scope)) fail("drop1() tests every term. To test several together, use anova(smaller, larger).")
+  names <- if (is_linear(object)) c("Wald F", "Wald Pr(>F)", "F value", "Pr(>F)") else
+    c("Wald", "Wald Pr(>Chi)", "LRT", "Pr(>Chi)")
+  keys <- c("term", Df = "df", stats::setNames(c("wald", "wald_p", "lr", "lr_p"), names))
+  tests <- as_frame(ask_again(object, anova = TRUE)$json$anova, if (object$json$robust) keys[1:4] else keys)
+  as_anova(data.frame(tests[-1], row.names = tests$term, check.names = FALSE), "Each term given all the others")
+}
+
+anova.lepton_model <- function(object, ...) {
+  fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
+  if (length(fits) < 2) fail("anova() compares nested fits. To test each term of one fit, use drop1(fit).")
+  require_comparable(fits)
+  value <- function(key) field(lapply(fits, `[[`, "json"), key)
+  df <- c(NA, diff(value("rank")))
+  if (inherits(object, "lepton_cox")) {
+    gain <- c(NA, 2 * diff(value("log_likelihood")))
+    table <- data.frame(loglik = value("log_likelihood"), Chisq = gain, Df = df)
+  } else {
+    gain <- c(NA, -diff(value("deviance")))
+    table <- list2DF(list(`Resid. Df` = value("df_residual"), `Resid. Dev` = value("deviance"), Df = df, Deviance = gain))
+  }
+  df[df %in% 0] <- NA
+  if (is_linear(object)) {
+    largest <- fits[[which.max(value("rank"))]]$json
+    table$`F` <- gain / df / largest$dispersion
+    table$`Pr(>F)` <- stats::pf(table$`F`, abs(df), largest$df_residual, lower.tail = FALSE)
+  } else {
+    table$`Pr(>Chi)` <- stats::pchisq(gain * sign(df), abs(df), lower.tail = FALSE)
+  }
+  as_anova(table, sprintf("Model %d: %s", seq_along(fits), value("formula")))
+}
+
+require_comparable <- function(fits) {
+  differ <- function(of) length(unique(lapply(fits, of))) > 1
+  if (any(vapply(fits, function(fit) fit$json$robust, TRUE))) {
+    fail("Likelihood-ratio tests do not hold with robust errors. drop1(fit) gives Wald tests.")
+  }
+  outcome <- function(fit) list(sub(" ~ .*", "", fit$json$formula), fit$json$family, fit$json$ties, fit$json$strata)
+  if (differ(outcome)) fail("The fits must have the same outcome, family, ties and strata.")
+  # The null model's fit differs unless the rows and their weights are the same.
+  baseline <- vapply(fits, function(fit) fit$json$null_deviance %or% fit$json$null_log_likelihood %or% NA_real_, 0)
+  if (differ(function(fit) fit$json$rows) || !isTRUE(all.equal(min(baseline), max(baseline), tolerance = 1e-7))) {
+    fail("The fits must have converged, with the same rows, weights, intercept and offset. Give the smaller one ",
+         "subset = !is.na(x) for each further column x of the larger one.")
+  }
+}
+
+as_anova <- function(table, heading) {
+  structure(table, heading = c(printable(heading), ""), class = c("anova", "data.frame"))
+}

@@ -1,0 +1,68 @@
+# Figures in base graphics. `save_result(x, "figure.svg")` gives Lepton's own.
+
+group_colours <- function(count) rep_len(grDevices::palette.colors(8)[c(6, 7, 4, 8, 2, 3, 1)], count)
+
+plot.lepton_result <- function(x, ...) {
+  fail("plot() draws models, survival curves and histograms. For a validation, use save_result(x, \"figure.svg\").")
+}
+
+plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, xlab = x$report$figure$x_label, ylab = NULL, ylim = NULL, ...) {
+  steps <- tidy.lepton_km(x)
+  is_incidence <- !is.null(steps$state)
+  label <- do.call(paste, c(steps[intersect(c("strata", "state"), names(steps))], sep = ": "))
+  curves <- if (length(label)) split(steps, factor(label, unique(label))) else list(steps)
+  col <- rep_len(col %or% group_colours(length(curves)), length(curves))
+  graphics::plot(
+    range(0, steps$time), 0:1, type = "n", bty = "l", las = 1, xlab = xlab,
+    ylab = ylab %or% if (is_incidence) "Cumulative incidence" else "Survival probability", ylim = ylim %or% 0:1, ...
+  )
+  # A guarded study publishes some points of the curve, and nothing between them.
+  is_exact <- identical(x$json$method, "exact")
+  for (at in seq_along(curves)) {
+    draw <- function(key, lty, type) {
+      graphics::lines(c(0, curves[[at]]$time), c(!is_incidence, curves[[at]][[key]]), type = type, col = col[at], lty = lty, pch = 20)
+    }
+    draw("estimate", 1, if (is_exact) "s" else "b")
+    if (conf.int) for (key in c("conf.low", "conf.high")) draw(key, 3, if (is_exact) "s" else "l")
+  }
+  if (length(label)) graphics::legend(if (is_incidence) "topleft" else "bottomleft", names(curves), col = col, lty = 1, bty = "n")
+  invisible(x)
+}
+
+plot.lepton_model <- function(x, xlab = x$report$figure$x_label, ...) {
+  figure <- x$report$figure
+  if (!is.null(x$json$meta_analysis)) fail('To draw a meta-analysis, use save_result(x, "forest.svg").')
+  if (!length(figure$estimates)) fail("This model has no estimate to draw.")
+  rows <- as_frame(figure$estimates, c("label", "value", "low", "high"))
+  y <- rev(seq_len(nrow(rows)))
+  neutral <- as.numeric(figure$is_ratio)
+  margins <- graphics::par(mai = replace(graphics::par("mai"), 2, max(graphics::strwidth(rows$label, "inches")) + 0.4))
+  on.exit(graphics::par(margins))
+  graphics::plot(
+    range(neutral, rows[-1], finite = TRUE), c(0.5, nrow(rows) + 0.5), type = "n", bty = "n", yaxt = "n", xlab = xlab,
+    ylab = "", log = if (figure$is_ratio) "x" else "", ...
+  )
+  graphics::abline(v = neutral, lty = 2, col = "grey50")
+  graphics::segments(rows$low, y, rows$high, y)
+  graphics::points(rows$value, y, pch = ifelse(is.na(rows$low), 0, 15))
+  graphics::axis(2, y, rows$label, las = 1, tick = FALSE)
+  invisible(x)
+}
+
+plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ...) {
+  groups <- x$report$figure$groups
+  if (!length(groups)) fail("This histogram has no bins to draw.")
+  if (length(groups) > 1) {
+    panels <- graphics::par(mfrow = grDevices::n2mfrow(length(groups)))
+    on.exit(graphics::par(panels))
+  }
+  # Bins differ in width, and the outer ones are unbounded, so each is a bar with its range below.
+  for (group in groups) {
+    edges <- as_vector(group$edges)
+    low <- utils::head(edges, -1)
+    high <- edges[-1]
+    ranges <- ifelse(is.na(low), paste("<", high), ifelse(is.na(high), paste(">=", low), sprintf("[%s, %s)", low, high)))
+    graphics::barplot(as_vector(group$counts), names.arg = ranges, main = group$label, xlab = xlab, ylab = "Rows", ...)
+  }
+  invisible(x)
+}

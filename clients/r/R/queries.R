@@ -1,0 +1,137 @@
+# The queries. Each waits for its result.
+
+# `subset` is the unevaluated argument, and `env` the frame in which it was written.
+ask <- function(study, kind, arguments, subset, cohort, env) {
+  id <- study_id(study)
+  where <- if (!is.null(subset)) conditions(subset, c(names(plan_columns(study, id)), "site"), env)
+  send(study, kind, c(arguments, list(study = id, cohort = cohort, where = as_array(where))))
+}
+
+send <- function(study, kind, arguments) {
+  # With no wait, the query's id arrives at once, and an interruption can name it.
+  reply <- call_api(login_of(study), paste0("stats.", kind), c(arguments, wait_s = 0))
+  new_result(study, reply, list(kind = kind, arguments = arguments))
+}
+
+# The same query with further options, unless the result already has them.
+ask_again <- function(x, ...) {
+  if (is.null(x$request)) fail("This result from fed_result() lacks that. Ask the query again.")
+  changes <- list(...)
+  if (identical(x$request$arguments[names(changes)], changes)) return(x)
+  # The caller has seen the notes of the first result.
+  withCallingHandlers(
+    send(x$study, x$request$kind, replace(x$request$arguments, names(changes), changes)),
+    lepton_warning = function(note) if (conditionMessage(note) %in% x$report$warnings) invokeRestart("muffleWarning")
+  )
+}
+
+as_array <- function(values) if (length(values)) as.list(unname(values))
+
+# Defaults are left out, so that a server needs only the options in use.
+flag <- function(value) {
+  if (!isTRUE(value) && !isFALSE(value)) fail(deparse(substitute(value)), " must be TRUE or FALSE.")
+  if (value) TRUE
+}
+
+# The columns and the group in `~ age + sex | arm`, or in a character vector.
+described <- function(variables, by) {
+  if (!inherits(variables, "formula")) return(list(variables = as_array(variables), by = by))
+  if (length(variables) != 2) fail("Write the formula as ~ age + sex, or as ~ age + sex | arm.")
+  right <- variables[[2]]
+  if (is_call(right, "|")) {
+    by <- one_column(right[[3]])
+    right <- right[[2]]
+  }
+  list(variables = if (!identical(right, quote(.))) as_array(summands(right)), by = by)
+}
+
+one_column <- function(expression) {
+  names <- summands(expression)
+  if (length(names) != 1) fail("Groups need one column, not ", as_text(expression), ". Add a derived column.")
+  names
+}
+
+fed_count <- function(study, subset = NULL, cohort = NULL) {
+  ask(study, "count", list(), substitute(subset), cohort, parent.frame())
+}
+
+fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL) {
+  arguments <- c(described(variables, by), tests = flag(tests))
+  ask(study, "table1", arguments, substitute(subset), cohort, parent.frame())
+}
+
+fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL) {
+  ask(study, "crosstab", list(row = row, column = column), substitute(subset), cohort, parent.frame())
+}
+
+fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL) {
+  ask(study, "histogram", list(column = column, by = by), substitute(subset), cohort, parent.frame())
+}
+
+fed_cor <- function(study, variables, subset = NULL, cohort = NULL) {
+  ask(study, "correlation", described(variables, NULL), substitute(subset), cohort, parent.frame())
+}
+
+fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
+                    ref = NULL, meta_analysis = FALSE, cohort = NULL) {
+  arguments <- model_arguments(formula, substitute(weights), ipw, robust, ref, meta_analysis, parent.frame())
+  ask(study, "glm", c(arguments, family = family_name(family)), substitute(subset), cohort, parent.frame())
+}
+
+fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
+                      ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL) {
+  arguments <- model_arguments(formula, substitute(weights), ipw, robust, ref, meta_analysis, parent.frame())
+  ask(study, "cox", c(arguments, ties = match.arg(ties)), substitute(subset), cohort, parent.frame())
+}
+
+model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, env) {
+  if (length(ref) && (is.null(names(ref)) || !all(nzchar(names(ref))))) fail('Write ref as c(sex = "Male").')
+  # As in `glm`, a bare name is a column, unless a variable of that name holds a string.
+  if (is.name(weights)) {
+    held <- get0(as.character(weights), env)
+    weights <- if (is_string(held)) held else as.character(weights)
+  }
+  if (!is.null(weights) && !is_string(weights)) fail("weights must name a column. To compute them, add a derived column.")
+  list(
+    formula = formula_text(formula), weights = weights, ipw = formula_text(ipw), robust = flag(robust),
+    ref = if (length(ref)) lapply(as.list(ref), as.character), meta_analysis = flag(meta_analysis)
+  )
+}
+
+family_name <- function(family) {
+  links <- c(gaussian = "identity", binomial = "logit", poisson = "log")
+  if (is.function(family)) family <- family()
+  if (inherits(family, "family") && isTRUE(links[family$family] == family$link)) family <- family$family
+  if (!is_string(family) || !family %in% names(links)) {
+    fail("family must be gaussian, binomial or poisson, with its default link. For risk ratios or overdispersed ",
+         "counts, use family = poisson, robust = TRUE.")
+  }
+  family
+}
+
+fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL) {
+  outcome <- if (inherits(formula, "formula") && length(formula) == 3) with_constants(formula[[2]], environment(formula))
+  if (!is_call(outcome, "Surv") || length(outcome) != 3 || !all(names(outcome) %in% c("", "time", "event"))) {
+    fail("Write the formula as Surv(time, event) ~ group, or ~ 1. Curves take no start time.")
+  }
+  outcome <- match.call(function(time, event) NULL, outcome)
+  event <- outcome$event
+  level <- if (is_call(event, "==")) as.character(constant(event[[3]], environment(formula)))
+  arguments <- list(
+    time = one_column(outcome$time), event = one_column(if (is.null(level)) event else event[[2]]), event_level = level,
+    by = if (!identical(formula[[3]], 1)) one_column(formula[[3]]), competing = flag(competing),
+    censor_level = if (!is.null(censor_level)) as.character(censor_level)
+  )
+  ask(study, "km", arguments, substitute(subset), cohort, parent.frame())
+}
+
+fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))
+
+fed_result <- function(study, query) {
+  new_result(study, call_api(login_of(study), "stats.result", list(query = query, wait_s = 0)))
+}
+
+fed_cancel <- function(study, query) {
+  call_api(login_of(study), "stats.cancel", list(query = query))
+  invisible(NULL)
+}

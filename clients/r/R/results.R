@@ -1,0 +1,59 @@
+# What every result has: its tables, facts and notes, and its files.
+
+new_result <- function(study, reply, request = NULL) {
+  report <- reply$report
+  kind <- report$json$kind
+  class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox")) "lepton_model", "lepton_result")
+  for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))
+  result <- list(id = reply$id, json = report$json, report = report[names(report) != "json"])
+  structure(c(result, list(study = study, request = request)), class = class)
+}
+
+say <- function(...) cat(printable(paste0(...)), "\n", sep = "")
+
+print.lepton_result <- function(x, ...) {
+  say(x$report$title)
+  for (table in Filter(function(table) !isTRUE(table$is_data), x$report$tables)) print_table(table, x$report$title)
+  print_notes(x)
+  invisible(x)
+}
+
+print_table <- function(table, title) {
+  say(if (!identical(table$title, title)) paste0("\n", table$title))
+  if (!length(table$rows)) return()
+  cells <- matrix(printable(unlist(lapply(table$rows, lapply, `[[`, "text"))), length(table$rows), byrow = TRUE)
+  shown <- cells[, -1, drop = FALSE]
+  dimnames(shown) <- list(cells[, 1], printable(unlist(table$header[-1])))
+  print(shown, quote = FALSE, right = TRUE)
+}
+
+print_notes <- function(x) {
+  say("")
+  lines <- c(vapply(x$report$facts, paste, "", collapse = ": "), sprintf("Note: %s", unlist(x$report$warnings)))
+  say(paste(strwrap(lines, getOption("width"), exdent = 2), collapse = "\n"))
+}
+
+as.data.frame.lepton_result <- function(x, row.names = NULL, optional = FALSE, table = 1, ...) {
+  titles <- field(x$report$tables, "title")
+  at <- if (is.character(table)) match(table, titles) else match(table, seq_along(titles))
+  if (is.na(at)) fail("This result has no such table. It has: ", paste(titles, collapse = "; "), ".")
+  table_frame(x$report$tables[[at]], "value")
+}
+
+tidy.lepton_result <- function(x, ...) as.data.frame(x, ...)
+
+nobs.lepton_result <- function(object, ...) object$json$rows
+
+as.matrix.lepton_correlation <- function(x, ...) as_matrix(x$json$matrix, unlist(x$json$variables))
+
+save_result <- function(x, file) {
+  formats <- c("html", "xlsx", "csv", "svg", "txt", "json")
+  if (!inherits(x, "lepton_result")) fail("x must be the result of a query, such as fed_glm().")
+  format <- tolower(tools::file_ext(file))
+  if (!format %in% formats) fail("The file's name must end in .", paste(formats, collapse = ", ."), ".")
+  if (!dir.exists(dirname(file))) fail("There is no folder ", dirname(file), ".")
+  content <- call_api(x$study$login, "stats.download", list(query = x$id, format = format))
+  if (!is.raw(content)) not_lepton(x$study$login, 200)
+  writeBin(content, file)
+  invisible(file)
+}

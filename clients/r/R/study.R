@@ -1,0 +1,62 @@
+# The connection to a study, and what it lists.
+
+connect <- function(url = Sys.getenv("LEPTON_REMOTE"), study = NULL, token = NULL, ca_file = NULL) {
+  if (!is.null(study) && !is_string(study)) fail("study must be a name or an id, in quotes.")
+  login <- new_login(url, token, ca_file)
+  user <- call_api(login, "member.whoami")
+  connection <- structure(list(login = login, study = study, user = user$name, org = user$org), class = "lepton_study")
+  if (!is.null(study)) study_id(connection)
+  connection
+}
+
+print.lepton_study <- function(x, ...) {
+  say("Lepton member ", x$org, " at ", x$login$url, ", as ", x$user)
+  if (!is.null(x$study)) say("Study: ", x$study)
+  invisible(x)
+}
+
+studies <- function(study) {
+  listed <- call_api(login_of(study), "studies.list")
+  as_frame(listed, c("id", "name", "state", "used", "quota", "purpose"))
+}
+
+columns <- function(study) {
+  declared <- plan_columns(study, study_id(study))
+  described <- lapply(names(declared), function(name) {
+    column <- declared[[name]]
+    levels <- if (length(column$levels)) paste(column$levels, collapse = ", ")
+    list(name = name, kind = column$kind, levels = levels, label = column$label, unit = column$unit)
+  })
+  as_frame(described, c("name", "kind", "levels", "label", "unit"))
+}
+
+queries <- function(study) {
+  listed <- call_api(login_of(study), "stats.list", list(study = study_id(study)))
+  listed <- lapply(listed, function(query) c(query, kind = query$query$kind))
+  as_frame(listed, c("id", "kind", "state", "analyst", "reason"))
+}
+
+login_of <- function(study) {
+  if (!inherits(study, "lepton_study")) fail("The first argument must be the result of lepton::connect().")
+  study$login
+}
+
+plan_columns <- function(study, id) call_api(login_of(study), "studies.get", list(study = id))$plan$columns
+
+# Looked up for each query, so that a name follows the study's amendments.
+study_id <- function(study) {
+  known <- studies(study)
+  wanted <- study$study
+  if (!is.null(wanted)) known <- known[known$name == wanted | startsWith(as.character(known$id), tolower(wanted)), ]
+  if (!nrow(known)) {
+    fail("You are assigned to no study", if (!is.null(wanted)) paste(" with the name or id", wanted),
+         ". Check studies(connect(url)), or ask an admin.")
+  }
+  active <- known[known$state == "active", ]
+  if (nrow(active) > 1) {
+    fail("There are several studies. Pass one to connect(), as study: ",
+         paste0(substr(active$id, 1, 8), " (", active$name, ")", collapse = ", "))
+  }
+  # The server explains why the newest one cannot be queried.
+  c(active$id, known$id)[1]
+}

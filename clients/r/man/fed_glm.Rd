@@ -1,0 +1,57 @@
+\name{fed_glm}
+\alias{fed_glm}
+\alias{fed_coxph}
+\alias{fed_contrast}
+\alias{fed_zph}
+\title{Generalized Linear Models and Cox Models}
+\description{
+  Fit a model to the pooled rows of all sites, as \code{\link{glm}} and \code{survival::coxph} do. A Cox model is always
+  stratified by site. \code{fed_zph} tests proportional hazards, as \code{cox.zph(fit, transform = "log")} does.
+}
+\usage{
+fed_glm(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL,
+        robust = FALSE, ref = NULL, meta_analysis = FALSE, cohort = NULL)
+fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
+          ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL)
+fed_contrast(fit, contrasts, exponentiate = FALSE)
+fed_zph(fit)
+}
+\arguments{
+  \item{study}{The result of \code{\link{connect}}.}
+  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+    \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
+    member can read their values.}
+  \item{cohort}{The name of one of the cohorts of the study.}
+  \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. The knots of \code{ns} and the
+    breaks and labels of \code{cut} may be your variables. \code{cluster(id)} marks repeated rows within a site.}
+  \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}, with the default link.}
+  \item{weights}{A column with weights.}
+  \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
+  \item{robust}{Whether to use sandwich standard errors.}
+  \item{ref}{Reference levels other than the first, such as \code{c(sex = "Male")}.}
+  \item{meta_analysis}{Whether to fit the model at each site, and pool the estimates with random effects.}
+  \item{ties}{The method for tied times.}
+  \item{fit}{The result of \code{fed_glm} or \code{fed_coxph}.}
+  \item{contrasts}{Linear combinations of coefficients, such as \code{"stageIII - stageII"}.}
+  \item{exponentiate}{Whether to report ratios.}
+}
+\details{
+  A fit has methods for \code{summary}, \code{coef}, \code{vcov}, \code{confint}, \code{nobs}, \code{logLik},
+  \code{AIC}, \code{deviance}, \code{tidy}, \code{glance} and \code{plot}. Intervals are Wald's, as in
+  \code{\link{confint.default}}, with t quantiles for a linear model. \code{vcov} needs an exact study.
+
+  \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a
+  likelihood-ratio test of each term. \code{drop1}, \code{fed_contrast} and \code{fed_zph} each ask another query.
+}
+\value{A \link[=save_result]{result}. \code{fed_contrast} and \code{fed_zph} return data frames.}
+\examples{
+\dontrun{
+fit <- fed_glm(study, disease ~ age + sex, family = binomial)
+tidy(fit, conf.int = TRUE, exponentiate = TRUE)
+
+knots <- c(45, 60)
+fit <- fed_coxph(study, Surv(time, died) ~ arm + ns(age, knots = knots, Boundary.knots = c(30, 80)))
+drop1(fit)
+fed_zph(fit)
+}
+}

@@ -1,0 +1,34 @@
+\name{fed_survfit}
+\alias{fed_survfit}
+\alias{summary.lepton_km}
+\title{Survival Curves and Cumulative Incidence}
+\description{Estimate Kaplan-Meier curves with the log-rank test, or cumulative incidences with competing risks.}
+\usage{
+fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL)
+\method{summary}{lepton_km}(object, times = NULL, \dots)
+}
+\arguments{
+  \item{study}{The result of \code{\link{connect}}.}
+  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+    \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
+    member can read their values.}
+  \item{cohort}{The name of one of the cohorts of the study.}
+  \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.}
+  \item{competing}{Whether each level of the event column is a cause, except the one that means censored.}
+  \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
+  \item{object}{The result of \code{fed_survfit}.}
+  \item{times}{The times at which to state the curves. This asks another query.}
+  \item{\dots}{Ignored.}
+}
+\value{
+  A \link[=save_result]{result}, which \code{plot} draws. \code{summary} and \code{tidy}, which lists every step, return
+  data frames with the columns of \code{broom::tidy} for \code{survfit}, but \code{std.error} is that of the
+  probability, as in \code{summary.survfit}. A probability that a guarded study withholds is \code{NA}.
+}
+\examples{
+\dontrun{
+curves <- fed_survfit(study, Surv(time, died) ~ arm)
+summary(curves, times = c(365, 1825))
+plot(curves)
+}
+}

@@ -1,0 +1,41 @@
+\name{fed_table1}
+\alias{fed_table1}
+\alias{fed_count}
+\alias{fed_crosstab}
+\alias{fed_histogram}
+\alias{fed_cor}
+\alias{fed_validate}
+\alias{as.matrix.lepton_correlation}
+\title{Descriptive Statistics}
+\description{
+  Describe the pooled rows of all sites: a table of characteristics, a count, a contingency table, a histogram or
+  Pearson's correlations of the complete rows. \code{fed_validate} scores a model that the members trained together.
+}
+\usage{
+fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL)
+fed_count(study, subset = NULL, cohort = NULL)
+fed_crosstab(study, row, column, subset = NULL, cohort = NULL)
+fed_histogram(study, column, by = NULL, subset = NULL, cohort = NULL)
+fed_cor(study, variables, subset = NULL, cohort = NULL)
+fed_validate(study, job)
+}
+\arguments{
+  \item{study}{The result of \code{\link{connect}}.}
+  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+    \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
+    member can read their values.}
+  \item{cohort}{The name of one of the cohorts of the study.}
+  \item{variables}{Names of columns, or a formula such as \code{~ age + sex}. For \code{fed_table1}, the default is all
+    columns, and \code{~ age + sex | arm} also sets \code{by}.}
+  \item{by}{The name of the column with the groups, or \code{"site"}.}
+  \item{tests}{Whether to test for differences between the groups.}
+  \item{row, column}{Names of columns.}
+  \item{job}{The id of a training job, or a prefix of it.}
+}
+\value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram.}
+\examples{
+\dontrun{
+fed_table1(study, ~ age + sex + stage | arm, tests = TRUE)
+as.matrix(fed_cor(study, ~ age + weight + height))
+}
+}

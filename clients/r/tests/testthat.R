@@ -1,0 +1,4 @@
+library(testthat)
+library(lepton)
+
+test_check("lepton")

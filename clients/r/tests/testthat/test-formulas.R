@@ -1,0 +1,38 @@
+where <- function(subset) conditions(substitute(subset), c("age", "sex", "entry", "exit", "BMI>30"), parent.frame())
+
+test_that("subset becomes one condition for each comparison", {
+  cutoff <- 0.1 + 0.2
+  levels <- c("f", 'say "no"')
+  expect_equal(
+    where(age >= cutoff & (sex %in% levels & !is.na(exit)) & entry < exit & !(age > 1e5) & `BMI>30` == -1),
+    c("age >= 0.30000000000000004", "sex in [\"f\", 'say \"no\"']", "exit is not missing", "entry < exit",
+      "age <= 100000", "`BMI>30` == -1")
+  )
+  text <- c("age > 3", "sex == f")
+  expect_equal(where(text), text)
+})
+
+test_that("a condition that the server would read differently is refused", {
+  expect_error(where(age > 3 | sex == "f"), "derived column")
+  expect_error(where(age + 1 > 3), "derived column")
+  expect_error(where(age > 2 * exit), "derived column")
+  expect_error(where(age == exit), "derived column")
+  expect_error(where(sex == c("f", "m")), "%in%")
+  expect_error(where(!sex %in% "f"), "missing values")
+  expect_error(where(age > NA), "none of them NA")
+})
+
+test_that("the workspace supplies knots and breaks, but never a term", {
+  age <- 1:3
+  knots <- quantile(0:100, c(0.25, 0.5))
+  expect_equal(
+    formula_text(y ~ age + splines::ns(x, knots = knots, Boundary.knots = c(0, 1e2)) + cut(z, age) + I(`a b` / 0.1)),
+    "y ~ age + ns(x, knots = c(25, 50), Boundary.knots = c(0, 100)) + cut(z, c(1, 2, 3)) + I(`a b`/0.1)"
+  )
+  expect_error(formula_text(y ~ ns(x, knots = quantile(x, 0.5))), "rows stay at their sites")
+})
+
+test_that("another link or family is refused", {
+  expect_equal(lapply(list(binomial, poisson(), "gaussian"), family_name), list("binomial", "poisson", "gaussian"))
+  for (family in list(binomial("probit"), quasipoisson, "Gamma")) expect_error(family_name(family), "default link")
+})
