@@ -41,10 +41,8 @@ from node.analytics.spec.plan import (
     COLUMNS_MAX,
     K_DEFAULT,
     LEVELS_MAX,
-    MAGNITUDE_MAX,
     SITE,
     SITE_IS_RESERVED,
-    TIME_GRID_MAX,
     CategoricalColumn,
     Cohort,
     NumericColumn,
@@ -269,7 +267,6 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
             NumericColumn(
                 resolution=resolution_of(numbers),
                 cuts=cut_points(numbers, 1),
-                time_grid=_exact_times(numbers) or time_grid(numbers, 1),
                 exposure=True,
                 boundary_knots=value_range(numbers),
             ),
@@ -279,14 +276,6 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
     levels = _ordered(column.info, _pair(counts) or in_r_order(counts))
     return _Entry(CategoricalColumn(levels=levels, missing=tuple(markers)))
-
-
-def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
-    """Every value, so that a curve steps as in R; none if there are too many, or if they cannot be times."""
-    times = np.unique(numbers[~np.isnan(numbers)])
-    return (
-        tuple(times.tolist()) if 0 < len(times) <= TIME_GRID_MAX and 0 <= times[0] <= times[-1] < MAGNITUDE_MAX else ()
-    )
 
 
 def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:

@@ -59,9 +59,10 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
             raise InconsistentSumsError
         if groups * states * len(times) > CELLS_MAX:
             raise self._too_many(len(times))
-        cells = np.zeros((groups * states, len(times)), np.int64)
-        np.add.at(cells, (pooled.groups, np.searchsorted(times, pooled.values, "right") - 1), pooled.rows)
-        cells = cells.reshape(groups, states, -1)
+        cells = np.zeros((groups, states, len(times)), np.int64)
+        np.add.at(
+            cells, (*np.divmod(pooled.groups, states), np.searchsorted(times, pooled.values, "right") - 1), pooled.rows
+        )
         test = None if query.competing else log_rank(log_rank_scores(cells[:, 1], cells[:, 0]))
         causes = [self._statuses[code] for code in self._causes]
         result = {
@@ -78,7 +79,7 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
             ],
             "log_rank": test and {"chi_square": test[0], "df": test[1], "is_stratified": False},
         }
-        if len(encode_state(Answered(result))) > OUTCOME_BYTES_MAX - _ENVELOPE_BYTES_MAX:
+        if self.analysis.is_protected and len(encode_state(Answered(result))) > OUTCOME_BYTES_MAX - _ENVELOPE_BYTES_MAX:
             raise self._too_many(len(times))
         return result
 

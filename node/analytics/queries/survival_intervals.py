@@ -22,14 +22,14 @@ _EXP_TERMS: Final = 30
 
 def round_times(grid: Floats, rows: Counts, k: int) -> list[int]:
     """The indices of a few round times, up to the first after the last time at which k of the `rows` are at risk."""
-    end = grid[min(max(np.count_nonzero(at_risk(rows, 0 * rows) >= k) - 1, 1), len(grid) - 1)]
+    end = grid[min(max(int(np.count_nonzero(at_risk(rows, 0 * rows) >= k)) - 1, 1), len(grid) - 1)]
     unit = float(np.diff(grid).min())
     # The units are 1, 2 or 5 times a power of ten, or else times the grid's step.
     factors = cycle({"2.000": (2.5, 2, 2), "5.000": (2, 2, 2.5)}.get(f"{unit:.3e}"[:5], (2, 2.5, 2)))
     while end >= _ROUND_TIMES_MAX * unit:
         unit *= next(factors)
     indices = np.searchsorted(grid, np.arange(int(end / unit + 1e-6) + 2) * unit * (1 - 1e-9))
-    return np.unique(np.minimum(indices, len(grid) - 1)).tolist()
+    return sorted({min(at, len(grid) - 1) for at in indices.tolist()})
 
 
 def publish_curve(grid: Floats, events: Counts, censored: Counts, rounded: Sequence[int], k: int) -> dict[str, Any]:

@@ -11,6 +11,7 @@ An exact study has a `Census` and then one veto round, and no rule applies to a 
 """
 
 import copy
+import json
 from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Final
@@ -206,6 +207,9 @@ class Computation:
                         return _INCONSISTENT
                     step = rounds.send(copy.deepcopy(totals))
             except StopIteration as stop:
+                if not self._analysis.is_protected:
+                    # A result on the user's own file is never sent, so it has no limit.
+                    return Answered(json.loads(json.dumps(stop.value, allow_nan=False)))
                 file = encode_state(Answered(stop.value))
                 if len(file) > OUTCOME_BYTES_MAX:
                     return Withheld(FAILED, "The result is too large. Ask for fewer variables or groups.")

@@ -23,7 +23,7 @@ _MEDIANS: Final = ("median", "median_ci_low", "median_ci_high")
 _FIGURES: Final = {
     "exact": "Bands are pointwise 95% confidence intervals",
     "intervals": "Dots are the published probabilities, in their 95% confidence band. The lines only connect them",
-    "bounds": "The curve lies within the dark band, and its 95% confidence band within the light one",
+    "bounds": "Each curve lies within its band, which is not a confidence band",
 }
 
 
@@ -75,7 +75,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     facts = (*_facts(result, query, test), ("Resolution", _resolution(result, method, gaps)))
     warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end))
     title += f" by {query.by}" if query.by else ""
-    marks = ", and ticks mark censored rows" if any(line.marks for line in figure.panels[0].lines) else ""
+    marks = ", and ticks mark censored rows" if figure.marks_censorings else ""
     return Report(title, tables, (*facts, ("Figure", _FIGURES[method] + marks)), warnings, figure, json)
 
 
@@ -86,7 +86,7 @@ def _group(fields: dict[str, Any], result: Result, query: Descriptive, grid: tup
         keys = ("level", "rows", "events", "hides_events", "events_beyond_grid")
         return _Group(label, {key: fields[key] for key in keys}, [curve])
     curves, events = (
-        exact_curves(fields, result["causes"] if query.competing else None),
+        exact_curves(fields, result["causes"] if query.competing else [None]),
         sum(map(sum, fields["events"])),
     )
     counts = {

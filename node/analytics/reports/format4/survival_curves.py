@@ -53,12 +53,12 @@ class Curve:
         return replace(step, time=time, at_risk=steps[later].at_risk if later < len(steps) else 0, events=0, censored=0)
 
 
-def exact_curves(group: dict[str, Any], causes: Sequence[str] | None) -> list[Curve]:
-    """A group's survival curve, or with `causes` one cumulative incidence for each."""
+def exact_curves(group: dict[str, Any], causes: Sequence[str | None]) -> list[Curve]:
+    """A group's cumulative incidence of each cause. The only cause None stands for its survival curve."""
     events, censored = np.array(group["events"], np.int64), np.array(group["censored"], np.int64)
     risk = at_risk(events.sum(0), censored).tolist()
     curves = []
-    for cause, own in zip(causes or [None], events.tolist(), strict=True):
+    for cause, own in zip(causes, events.tolist(), strict=True):
         steps = []
         estimates = _estimates(risk, events.sum(0).tolist(), own)
         for time, rows, count, left, both in zip(group["times"], risk, own, group["censored"], estimates, strict=True):
@@ -67,7 +67,7 @@ def exact_curves(group: dict[str, Any], causes: Sequence[str] | None) -> list[Cu
                 factor = math.exp(Z_95 * error / value)
                 steps.append(Step(time, rows, count, left, value, error, value / factor, min(1.0, value * factor)))
             else:
-                steps.append(Step(time, rows, count, left, 0.0, *([] if cause is None else [0.0, 0.0, 0.0])))
+                steps.append(Step(time, rows, count, left, 0.0, None if cause is None else 0.0))
         curves.append(Curve(tuple(steps), _medians(steps) if cause is None else (), cause))
     return curves
 

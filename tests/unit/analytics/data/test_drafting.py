@@ -118,13 +118,12 @@ def test_drafted_cohorts_are_exact_for_columns_missing_here_or_at_another_site()
     assert choose_cohort(plan, ["age", "c"], {"a", "b", "c"}) == "complete_c"
 
 
-def test_local_plan_keeps_every_level_value_and_time():
+def test_local_plan_keeps_every_level_and_value():
     source = table({"g": ["a"] * 59 + ["b"], "x": [*AGES[5:], *[999] * 5], "stage": [1, 2, 30] * 20})
 
     plan = local_plan(source, factors=["stage"]).plan
 
     assert (plan.columns["g"].levels, plan.columns["stage"].levels) == (("a", "b"), ("1", "2", "30"))
-    assert plan.columns["x"].time_grid == (*sorted(set(AGES[5:])), 999)
     assert read_rows(source, plan).frame.present("x").all()
     assert list(only_columns(plan, ["site", "x"]).columns) == ["x"]
 

@@ -45,7 +45,9 @@ def cox(formula, rows=ROWS, disclosure="exact", ties="efron", **options):
 
 def assert_columns(records, expected):
     for key, values in expected.items():
-        assert [record[key] for record in records] == pytest.approx(values, rel=1e-7, abs=1e-10), key
+        assert [record[key] for record in records] == [value and pytest.approx(value, rel=1e-7) for value in values], (
+            key
+        )
 
 
 def test_stated_times_medians_and_the_test_equal_r():

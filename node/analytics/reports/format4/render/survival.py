@@ -41,13 +41,6 @@ class Line:
     label: str
     curve: Curve
 
-    @property
-    def marks(self) -> list[Step]:
-        """The censorings of an exact survival curve, unless they are so many that they would hide it."""
-        marks = [step for step in self.curve.steps if step.censored]
-        is_exact = type(self.curve) is Curve and self.curve.cause is None
-        return marks if is_exact and len(marks) <= MARKS_MAX else []
-
 
 @dataclass(frozen=True, slots=True)
 class Panel:
@@ -68,6 +61,13 @@ class SurvivalFigure(Curves):
     """The names of the rows of `at_risk`."""
     test: str = ""
 
+    @property
+    def marks_censorings(self) -> bool:
+        """Only exact survival curves do, unless the marks would hide one."""
+        curves = [each.curve for each in self.panels[0].lines]
+        most = max(sum(step.censored > 0 for step in curve.steps) for curve in curves)
+        return self.method == "exact" and curves[0].cause is None and 0 < most <= MARKS_MAX
+
 
 def draw_survival(figure: SurvivalFigure) -> Drawing:
     """The panels below each other."""
@@ -76,7 +76,7 @@ def draw_survival(figure: SurvivalFigure) -> Drawing:
     room = max(width_of(count_cell(count).text) + 8 for row in figure.at_risk for count in row)
     scales = [_shares(panel) for panel in panels]
     widths = [vertical_room(ticks, panel.y_label, height) for panel, ticks in zip(panels, scales, strict=True)]
-    left = MARGIN + max(*widths, *(KEY_WIDTH + width_of(each) + room / 2 + 8 for lines in names for each in lines))
+    left = MARGIN + max(*widths, *(KEY_WIDTH + width_of(each) + room / 2 + 16 for lines in names for each in lines))
     end = max(each.curve.steps[-1].time for panel in panels for each in panel.lines)
     x = Axis(0, end or 1, figure.at_risk_times, left, left + PLOT_WIDTH)
     top, parts = float(MARGIN), []
@@ -86,7 +86,7 @@ def draw_survival(figure: SurvivalFigure) -> Drawing:
             parts.append(keys)
         y = Axis(0, ticks[-1], ticks, top + 6 + height, top + 6)
         scale, top = horizontal(x, y.start, figure.x_label if panel is panels[-1] else "", room)
-        parts += [vertical(y, left, left, panel.y_label), scale, *_curves(panel.lines, figure.method, x, y)]
+        parts += [vertical(y, left, left, panel.y_label), scale, *_curves(panel.lines, figure, x, y)]
     if figure.test:
         parts.append(text(left + 10, y.start - 14, figure.test))
     parts.append(text(MARGIN, top + 8, "Number at risk", font_weight="bold"))
@@ -120,25 +120,26 @@ def _ends(panel: Panel) -> str:
     return "".join(f" {name}: {number(each.value, 2)} at {plain(each.time)}." for name in lasts for each in lasts[name])
 
 
-def _curves(lines: Sequence[Line], method: str, x: Axis, y: Axis) -> Iterator[Markup]:
+def _curves(lines: Sequence[Line], figure: SurvivalFigure, x: Axis, y: Axis) -> Iterator[Markup]:
+    method, has_marks = figure.method, figure.marks_censorings
     opacity = "0.14" if len(lines) <= FEW_GROUPS else "0.05"
     shown = [_visible(each.curve, method, x) for each in lines]
     for index, steps in enumerate(shown):
-        limits = [step.ci_widened or (step.ci_low, step.ci_high) for step in steps]
+        limits = [(step.ci_low, step.ci_high) for step in steps]
         for band in _bands(steps, limits, x, y, is_stepped=method == "exact"):
             yield tag("path", d=band, fill=colour(index), fill_opacity=opacity)
     for index, (each, steps) in enumerate(zip(lines, shown, strict=True)):
         points = [(x.at(step.time), y.at(step.value)) for step in steps if step.value is not None]
         if method == "exact":
             yield group_line(index, *_steps(points))
-            marks = (trace([(x.at(at.time), y.at(at.value or 0) + side) for side in (-4, 4)]) for at in each.marks)
-            yield tag("path", d="".join(marks), stroke=colour(index)) if each.marks else join()
+            for step in (step for step in each.curve.steps if has_marks and step.censored):
+                yield line(*((x.at(step.time), y.at(step.value or 0) + end) for end in (-4, 4)), stroke=colour(index))
         elif method == "intervals" and points:
             yield line(*points, stroke=colour(index), stroke_dasharray="2 2")
             yield join(*(tag("circle", cx=at, cy=level, r=2.5, fill=colour(index)) for at, level in points))
         else:
             for band in _bands(steps, [step.bounds or (None, None) for step in steps], x, y, is_stepped=False):
-                yield tag("path", d=band, fill=colour(index), fill_opacity="0.45", stroke=colour(index))
+                yield tag("path", d=band, fill=colour(index), fill_opacity="0.3", stroke=colour(index))
 
 
 def _visible(curve: Curve, method: str, x: Axis) -> list[Step]:
