@@ -41,7 +41,7 @@ def _variable_label(variable: Variable, plan: Plan) -> str:
     name = variable.column
     if variable.label in (quote(name), f"factor({quote(name)})"):
         return plan.label(name)
-    templates = {"log": "log {}", "sqrt": "Square root of {}", "square": "{}, squared", "cube": "{}, cubed"}
+    templates = {"log": "{}, log", "sqrt": "{}, square root", "square": "{}, squared", "cube": "{}, cubed"}
     if variable.transform in templates and plan.label(name) != name:
         return templates[variable.transform].format(plan.label(name))
     return variable.label

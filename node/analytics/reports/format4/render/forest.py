@@ -1,7 +1,6 @@
 """The forest plot of a meta-analysis. Each row also has its numbers as text."""
 
 import math
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,6 +32,7 @@ from node.analytics.reports.format1.render.markup import Markup, join, tag
 from node.analytics.reports.format1.report import Estimate, Forest
 
 _WEIGHT_WIDTH: Final = 64
+_WEIGHT_SHARE_MIN: Final = 0.05
 _SQUARE_MAX: Final = 18
 """The side of a square with all the weight."""
 
@@ -74,7 +74,7 @@ def draw_panels(figure: Panels) -> Drawing:
         parts += [
             text(x, top - 11.5, name, "end", font_weight="bold") for x, name in ((numbers, heading), (right, "Weight"))
         ]
-        axis = _axis(Forest(figure.x_label, figure.is_ratio, panel.rows), left)
+        axis = _axis(figure, panel, left)
         for row in panel.rows:
             lines, weight = wrapped(row.label, LABEL_WIDTH_MAX), "bold" if row.is_pooled else "normal"
             middle = y + (LINE * len(lines) + PADDING) / 2
@@ -93,10 +93,11 @@ def draw_panels(figure: Panels) -> Drawing:
     return Drawing(right + MARGIN, y, join(*parts), f"Forest plot. {figure.x_label}. {' '.join(descriptions)}")
 
 
-def _axis(forest: Forest, left: float) -> Axis:
-    ticks: Sequence[float] = (
-        ratio_ticks(*_ratio_range(forest)) if forest.is_ratio else round_ticks(*_linear_range(forest))
-    )
+def _axis(figure: Panels, panel: Panel, left: float) -> Axis:
+    """The wide interval of a tiny site ends in arrows, instead of squeezing the others."""
+    least = _WEIGHT_SHARE_MIN * max(row.weight or 0 for row in panel.rows if not row.is_pooled)
+    forest = Forest(figure.x_label, figure.is_ratio, tuple(row for row in panel.rows if (row.weight or 0) >= least))
+    ticks = ratio_ticks(*_ratio_range(forest)) if forest.is_ratio else round_ticks(*_linear_range(forest))
     return Axis(ticks[0], ticks[-1], ticks, left, left + PLOT_WIDTH, forest.is_ratio)
 
 
