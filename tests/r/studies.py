@@ -40,13 +40,13 @@ async def cluster(tmp_path):
 async def start_study(cluster, folder, table, disclosure):
     """From the first site's draft, with no amendment."""
     is_exact, file = disclosure == "exact", folder / f"{table}.toml"
-    async with Member(cluster.folder("m1"), confirm=print) as member:
+    async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
         draft = await member.studies.draft(folder / f"{table}-m1.csv", name=table, disclosure=disclosure)
         file.write_text(draft.text + (f"\n[derived]\n{DERIVED[table]}\n" if is_exact else ""))
         study = await member.studies.propose(file)
 
     async def approve(site):
-        async with Member(cluster.folder(site), confirm=print) as member:
+        async with Member(cluster.folder(site), confirm=print, say=print) as member:
             await member.studies.approve(study.id, folder / f"{table}-{site}.csv", accept_exact=is_exact)
 
     await asyncio.gather(*map(approve, SITES))
