@@ -11,7 +11,7 @@ from node.analytics.spec.names import pointing_at, quote, unknown_column
 
 CHARACTERS_MAX: Final = 500
 DEPTH_MAX: Final = 50
-CONSTANTS: Final = ("TRUE", "FALSE", "T", "F", "NA", "Inf")
+CONSTANTS: Final = ("TRUE", "FALSE", "NA", "Inf")
 COMPARISONS: Final = ("<", "<=", ">", ">=", "==", "!=")
 
 _TOKEN: Final = re.compile(
@@ -22,6 +22,8 @@ _TOKEN: Final = re.compile(
 _BINARY: Final = {"|": 1, "&": 2, "+": 5, "-": 5, "*": 6, "/": 6, "%in%": 7, "%%": 7, "%/%": 7, ":": 8, "^": 10}
 _BINARY.update(dict.fromkeys(COMPARISONS, 4))
 _UNARY: Final = {"!": 3, "-": 9, "+": 9}
+_SWITCHES: Final = ("right", "include.lowest", "labels", "na.rm", "intercept")
+"""T and F are short for TRUE and FALSE only in these arguments. Elsewhere, T may be a tumour's stage."""
 _UNSPACED: Final = ("/", "^", ":", "%%", "%/%")
 _REMEDIES: Final = {
     "&&": "Write &.",
@@ -51,7 +53,7 @@ class Node:
         parts = list(map(str, self.operands))
         match self.kind:
             case "column":
-                return f"`{self.name}`" if self.name in CONSTANTS else quote(self.name)
+                return quote(self.name)
             case "text":
                 return f"'{self.name}'" if '"' in self.name else f'"{self.name}"'
             case "call":
@@ -125,7 +127,7 @@ class Parser:
             node = Node("number", _number_text(float(token.removesuffix("L"))))
         elif kind == "text":
             node = Node("text", token[1:-1])
-        elif token in CONSTANTS and token not in (self._columns or ()):
+        elif token in CONSTANTS:
             node = Node("constant", token)
         else:
             node = Node("column", re.sub(r"\\(.)", r"\1", token[1:-1]) if token[0] == "`" else token)
@@ -149,7 +151,8 @@ class Parser:
             keywords.append(self._take() if is_named else "")
             if is_named:
                 self._take()
-            operands.append(self.expression())
+            is_switch = keywords[-1] in _SWITCHES and self._token in ("T", "F")
+            operands.append(Node("constant", self._take()) if is_switch else self.expression())
         self.expect(")", "Close the parenthesis, and separate arguments with commas.")
         return self._node("call", name, operands, keywords)
 
