@@ -136,7 +136,7 @@ test_that("rotterdam: generalized linear models have R's methods", {
   fits <- lapply(models, function(model) quietly(fed_glm(study, model)))
   oracles <- lapply(models, lm, rows)
   expect_equal(confint(fits[[1]]), confint(oracles[[1]]))
-  expect_equal(unlist(do.call(anova, fits)[2, ]), unlist(do.call(anova, oracles)[2, ]), ignore_attr = TRUE)
+  expect_equal(unname(unlist(do.call(anova, fits)[2, ])), unname(unlist(do.call(anova, oracles)[2, ])))
 
   pooled <- as.data.frame(quietly(fed_glm(study, death ~ age, binomial, meta_analysis = TRUE)), table = "Meta-analysis")
   own <- sapply(split(rows, rows$site), function(own) coef(summary(glm(death ~ age, binomial, own, control = tight_glm)))[2, ])
