@@ -87,14 +87,13 @@ class ModelProcedure(Procedure):
     def sizes(self) -> tuple[Size, ...]:
         model = self._model
         is_robust = model.is_robust or (isinstance(model, Cox) and model.weights is not None)
-        parts = [*self._additions, *filter(None, [self._propensity])]
         own = self._census_size, *sum_sizes(self._parameters_max, is_robust=is_robust)
         unguarded = () if self.analysis.is_guarded else (Size(1 + len(self._needs())), _SAMPLING_SIZE)
-        return *own, *unguarded, *(size for part in parts for size in part.sizes)
+        return *own, *unguarded, *(size for part in self._parts for size in part.sizes)
 
     @property
     def sums_max(self) -> int:
-        is_guarded, parts = self.analysis.is_guarded, [*self._additions, *filter(None, [self._propensity])]
+        is_guarded, parts = self.analysis.is_guarded, self._parts
         return (1 if is_guarded else 3) + rounds_max(is_guarded=is_guarded) + sum(part.sums_max for part in parts)
 
     @property
@@ -256,6 +255,10 @@ class ModelProcedure(Procedure):
         """With the number of rows, the events would also give away a small number of other rows."""
         events = round(census.totals[0])
         return None if is_small([events, census.rows - events], self.analysis.k).any() else events
+
+    @property
+    def _parts(self) -> list[Addition | Propensity]:
+        return [*self._additions, *filter(None, [self._propensity])]
 
     @property
     def _census_size(self) -> Size:

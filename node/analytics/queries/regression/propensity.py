@@ -68,9 +68,12 @@ class Propensity:
         means, weighted = sums[:, 3 : 3 + size] / rows[:, None], sums[:, 3 + size :] / weight[:, None]
         deviations = (yield from reals(2 * size, partial(self._deviations, means))).reshape(2, -1)
         is_hidden = is_small(rows, self._analysis.k).any()
-        groups = [
-            {"group": arm, "rows": None if is_hidden else int(count)}
-            | {"effective_rows": None if is_hidden else finite(total * total / square)}
+        groups: list[Result] = [
+            {
+                "group": arm,
+                "rows": None if is_hidden else int(count),
+                "effective_rows": None if is_hidden else finite(total * total / square),
+            }
             for arm, count, total, square in zip(_ARMS, rows, weight, squares, strict=True)
         ]
         balance = [
@@ -137,8 +140,8 @@ class Propensity:
         weights = self.weights(fitted, frame)
         for rows in self._arms(frame):
             own = weights[rows]
-            sums += [len(rows), own.sum(), own @ own, *(values.sum() for values in self._values(frame, rows))]
-            sums += [values @ own for values in self._values(frame, rows)]
+            sums += [len(rows), own.sum(), float(own @ own), *(values.sum() for values in self._values(frame, rows))]
+            sums += [float(values @ own) for values in self._values(frame, rows)]
         return sums
 
     def _deviations(self, means: Array, frame: Frame) -> list[float]:

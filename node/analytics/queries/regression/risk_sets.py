@@ -123,7 +123,7 @@ class RiskSets:
         # An entry of the stream is part of every running sum after it.
         steps = np.bincount(self._after[self._time] - 1, factors * at.on_all, len(self) + 1)
         steps[:-1] += np.bincount(self._before[self._time], factors * at.on_survivors, len(self) + 1)[1:]
-        return np.cumsum(steps[-2::-1])[::-1]
+        return np.cumsum(steps[-2::-1], dtype=np.float64)[::-1]
 
     def _derivatives(
         self,

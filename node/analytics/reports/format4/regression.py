@@ -13,6 +13,7 @@ from node.analytics.reports.format4.meta_analysis import add_meta_analysis
 from node.analytics.reports.format4.term_labels import label_forest
 
 _HIDDEN = Cell(None, "*")
+_FEW_CLUSTERS = 30
 _IMBALANCE = 0.1
 """The usual threshold of a standardized mean difference (Austin 2009)."""
 _MEANS = ("mean_control", "mean_treated", "weighted_mean_control", "weighted_mean_treated")
@@ -49,7 +50,7 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
     report = replace(
         report,
         warnings=tuple(_warnings(report, result, style)),
-        json=report.json | json | {"nobs": int(result.get("nobs", result["rows"]))},
+        json=report.json | json | {"nobs": int(result["nobs" if "nobs" in result else "rows"])},
     )
     if isinstance(report.figure, Forest):
         report = replace(report, figure=label_forest(report.figure, result, analysis))
@@ -57,6 +58,9 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
         report = add_meta_analysis(report, result, analysis, style)
     if query.cluster is not None:
         report = _add(report, {"clusters": None if result["clusters"] is None else int(result["clusters"])})
+        if (result["clusters"] or 0) < _FEW_CLUSTERS:
+            few = f"With fewer than {_FEW_CLUSTERS} clusters, robust standard errors tend to be too small."
+            report = replace(report, warnings=(*report.warnings, few))
     if query.weights is not None:
         report = replace(report, facts=(*report.facts, ("Weights", query.weights)))
     if result.get("contrasts"):
@@ -142,9 +146,12 @@ def _add_balance(report: Report, result: Result, analysis: Analysis, model: Glm)
         {"group": str(each["group"]), "rows": each["rows"], "effective_rows": finite(each["effective_rows"])}
         for each in ipw["groups"]
     ]
-    balance = [
-        {"variable": str(each["variable"]), "level": None if each["level"] is None else str(each["level"])}
-        | {key: finite(each[key]) for key in (*_MEANS, "smd", "weighted_smd")}
+    balance: list[Result] = [
+        {
+            "variable": str(each["variable"]),
+            "level": None if each["level"] is None else str(each["level"]),
+            **{key: finite(each[key]) for key in (*_MEANS, "smd", "weighted_smd")},
+        }
         for each in result["balance"]
     ]
     rows, unbalanced = [], []

@@ -94,6 +94,14 @@ def test_few_events_are_hidden(formula, options):
     assert "fewer than 5" in render(report, "txt").decode()
 
 
+def test_few_clusters_are_hidden_and_warned_about():
+    fit = EXACT.fit("score ~ age + cluster(site)")
+
+    assert fit["clusters"] == 5
+    assert "too small" in fit["warnings"][0]
+    assert Study(ROWS, disclosure="exact", k=6).fit("score ~ age + cluster(site)")["clusters"] is None
+
+
 def test_balance_hides_the_shares_of_a_rare_level():
     fit = EXACT.fit("score ~ treated", ipw="treated ~ blood")
 
