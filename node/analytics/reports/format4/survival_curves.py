@@ -4,12 +4,13 @@ import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 
-from node.analytics.reports.format1.km import Z_95
 from node.analytics.reports.format1.survival import at_risk, median_span
+
+Z_95: Final = 1.959963984540054
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,10 @@ from typing import Any, Final
 
 import numpy as np
 
-from node.analytics.reports.format1.km import Z_95
 from node.analytics.reports.format1.numbers import stable
 from node.analytics.reports.format1.survival import Counts, Floats, at_risk, median_span, product_limit
 from node.analytics.reports.format4.inputs import Result
-from node.analytics.reports.format4.survival_curves import Curve, Step
+from node.analytics.reports.format4.survival_curves import Z_95, Curve, Step
 
 WITHHELD: Final = "withheld"
 _DECIMALS: Final = 2

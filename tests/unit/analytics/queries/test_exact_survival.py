@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
+from node.analytics.data.deriving import with_formula_columns
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries import exact_km
 from node.analytics.reports.build import build_report
@@ -40,6 +41,7 @@ def km(rows=ROWS, disclosure="exact", **options):
 def cox(formula, rows=ROWS, disclosure="exact", ties="efron", **options):
     study = Study(rows, disclosure=disclosure)
     query = cox_query(formula, study.plan, ties=ties).model_copy(update=options)
+    study.frames = [with_formula_columns(study.plan, query, frame)[1] for frame in study.frames]
     return build_report(study.run(query), study.analysis(query))
 
 
