@@ -40,7 +40,7 @@ def test_table1_equals_r(by, sites, resolution, rules):
             assert entry["sd"] == pytest.approx(own[2], rel=1e-9)
             assert numbers(entry)[3:] == own[3:]
             assert entry["n"] == own[0]
-    assert not report.warnings
+    assert ["no usable rows" in warning for warning in report.warnings] == [True] * isinstance(sites, list)
 
 
 @pytest.mark.parametrize("name", ["sex", "stage"])
