@@ -3,12 +3,15 @@
 Those from `node.api.shapes` list the fields that may leave the server, so a new field stays there until it is added.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Any, get_args, get_origin, get_type_hints, is_typeddict
 
 from pydantic import PlainSerializer
 from typing_extensions import TypedDict
 
-from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format1 import report as reports
+from node.analytics.reports.format4.render.forest import Panels
+from node.analytics.reports.format4.render.survival import SurvivalFigure
 from node.api import approvals, audit, shapes
 
 _JOB_SUMMARY = (
@@ -125,6 +128,13 @@ class Outcome(TypedDict):
     code: str
     reason: str
     notes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Report(reports.Report):
+    """Everything that is printed or saved for a query."""
+
+    figure: SurvivalFigure | Panels | reports.Figure | None = None
 
 
 class StatsResult(TypedDict):

@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from node.analytics.reports.format1.report import Cell
+from node.analytics.reports.format1.report import Cell, Report
 from node.api import http_shapes as shapes
 from node.api.errors import InvalidArgument
 from node.api.event_loop import shared_loop
@@ -76,9 +76,8 @@ class RemoteSession(Session):
 
         report = reply["report"]
         tables = (replace(one, rows=tuple(tuple(map(_cell, row)) for row in one.rows)) for one in report.tables)
-        return StatsResult(
-            replace(report, tables=tuple(tables)), reply["id"], page=lambda: shared_loop().run(download_page)
-        )
+        local = Report(report.title, tuple(tables), report.facts, report.warnings, report.figure, report.json)
+        return StatsResult(local, reply["id"], page=lambda: shared_loop().run(download_page))
 
 
 def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:

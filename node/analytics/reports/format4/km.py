@@ -3,7 +3,7 @@
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Any, Final
 
 from scipy.special import chdtrc
@@ -11,13 +11,17 @@ from scipy.special import chdtrc
 from node.analytics.reports.format1.km import COARSE_GRID_POINTS, NOT_REACHED, _ticks
 from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number, p_value, plain, text_cell
 from node.analytics.reports.format1.remedies import option
-from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.format1.report import Cell, Report, Series, Table
 from node.analytics.reports.format4.build import REMEDY
 from node.analytics.reports.format4.inputs import Analysis, Descriptive, Result
-from node.analytics.reports.format4.render.survival import Line, Panel, SurvivalFigure
+from node.analytics.reports.format4.render.survival import SurvivalFigure
 from node.analytics.reports.format4.survival_curves import Curve, Step, exact_curves
 from node.analytics.reports.format4.survival_guarded import WITHHELD, bounded_curve, interval_curve
 
+_MARKS_MAX: Final = 200
+"""More marks of censorings would hide a curve."""
+_POINTS_MAX: Final = 2_000
+"""Of a drawn curve: about four for each pixel."""
 _HIDDEN: Final = Cell(None, "*")
 _MEDIANS: Final = ("median", "median_ci_low", "median_ci_high")
 _FIGURES: Final = {
@@ -75,7 +79,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     facts = (*_facts(result, query, test), ("Resolution", _resolution(result, method, gaps)))
     warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end))
     title += f" by {query.by}" if query.by else ""
-    marks = ", and ticks mark censored rows" if figure.marks_censorings else ""
+    marks = ", and ticks mark censored rows" if any(figure.marks) else ""
     return Report(title, tables, (*facts, ("Figure", _FIGURES[method] + marks)), warnings, figure, json)
 
 
@@ -206,27 +210,45 @@ def _figure(
     query, plan = analysis.query, analysis.plan
     assert isinstance(query, Descriptive)
     names = [group.label for group in groups] if query.by else ["All"]
-    causes = [curve.cause for curve in groups[0].curves]
-    key = "" if query.by is None else "Site" if query.by == "site" else plan.label(query.by)
+    causes, end = [curve.cause for curve in groups[0].curves], max(each.curves[0].steps[-1].time for each in groups)
+    curves = [group.curves[at] for at in range(len(causes)) for group in groups]
+    key, labels = "Site" if query.by == "site" else plan.label(query.by or query.event), names * len(causes)
     if not query.competing:
-        panels = [Panel("Survival probability", key, [Line(*each) for each in _named(names, groups, 0)])]
+        y_labels = ["Range of the survival probability" if method == "bounds" else "Survival probability"]
     elif query.by is None and len(causes) > 1:
-        lines = [Line(str(curve.cause), curve) for curve in groups[0].curves]
-        panels = [Panel("Cumulative incidence", plan.label(query.event), lines)]
+        y_labels, labels = ["Cumulative incidence"], list(map(str, causes))
     else:
-        event = plan.label(query.event, unit=False)
-        panels = [
-            Panel(f"Cumulative incidence ({event}: {cause})", key, [Line(*each) for each in _named(names, groups, at)])
-            for at, cause in enumerate(causes)
-        ]
-    at_risk = tuple(tuple(group.curves[0].at(time).at_risk for time in ticks) for group in groups)
+        y_labels = [f"Cumulative incidence ({plan.label(query.event, unit=False)}: {cause})" for cause in causes]
+    marks = [tuple((step.time, step.value or 0) for step in curve.steps if step.censored) for curve in curves]
+    has_marks = method == "exact" and not query.competing and max(map(len, marks)) <= _MARKS_MAX
     return SurvivalFigure(
-        "survival", plan.label(query.time), "", (), ticks, at_risk, "", method, tuple(panels), tuple(names), note
+        "survival",
+        plan.label(query.time),
+        y_labels[0],
+        tuple(_series(label, curve, method, end) for label, curve in zip(labels, curves, strict=True)),
+        ticks,
+        tuple(tuple(group.curves[0].at(time).at_risk for time in ticks) for group in groups),
+        method=method,
+        y_labels=tuple(y_labels),
+        is_incidence=query.competing,
+        end=end,
+        legend_title=key,
+        marks=tuple(marks) if has_marks else (),
+        groups=tuple(names),
+        test=note,
     )
 
 
-def _named(names: Sequence[str], groups: Sequence[_Group], cause: int) -> Iterator[tuple[str, Curve]]:
-    return zip(names, (group.curves[cause] for group in groups), strict=True)
+def _series(label: str, curve: Curve, method: str, end: float) -> Series:
+    if method == "exact":
+        runs = groupby(curve.steps, lambda step: round(_POINTS_MAX * step.time / (end or 1)))
+        steps = [replace(curve.at(-1), time=0.0), *([*run][-1] for _, run in runs)]
+    else:
+        steps = [step for step in curve.steps if step.bounds]
+    limits = [step.bounds if method == "bounds" and step.bounds else (step.ci_low, step.ci_high) for step in steps]
+    values = () if method == "bounds" else tuple(step.value or 0.0 for step in steps)
+    low, high = (tuple(each[side] for each in limits) for side in (0, 1))
+    return Series(label, tuple(step.time for step in steps), values, low, high)
 
 
 def _time_text(time: float | None) -> str:

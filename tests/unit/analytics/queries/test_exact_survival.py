@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 
 import numpy as np
 import pytest
+from pydantic import TypeAdapter
 
 from node.analytics.data.deriving import with_formula_columns
 from node.analytics.errors import AnalyticsError
@@ -14,6 +15,7 @@ from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
 from node.analytics.spec.formula.models import cox_query
 from node.analytics.spec.survival import KaplanMeier
+from node.api import http_shapes
 from tests.unit.analytics.queries.regression.tables import Study
 
 R = json.loads(Path(__file__).with_name("exact_survival.json").read_text())
@@ -117,6 +119,23 @@ def test_figures_show_names_as_text(options):
 
     texts = list(ElementTree.fromstring(render(report, "svg")).itertext())
     assert {"<b>", "a & b", "Number at risk", "80"} <= set(texts)
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda: km(by="arm", event_level="1"),
+        lambda: km(by="arm", competing=True),
+        lambda: cox("Surv(days, status == 1) ~ age", meta_analysis=True),
+        lambda: cox("Surv(days, status == 1) ~ age"),
+    ],
+)
+def test_a_remote_client_draws_the_same_figure(build):
+    report, adapter = build(), TypeAdapter(http_shapes.StatsResult)
+
+    received = adapter.validate_python(json.loads(adapter.dump_json({"id": "3f9a", "report": report})))
+
+    assert render(received["report"], "svg") == render(report, "svg")
 
 
 @pytest.mark.parametrize(
