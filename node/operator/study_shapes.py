@@ -95,7 +95,7 @@ class Study(StudySummary):
 
 
 class StudyReview(TypedDict):
-    """What approving a study with some data would do. Nothing in it leaves the member."""
+    """What approving a study with some data would do. The review itself publishes nothing."""
 
     data: str
     """The file, or the data set as `owner/name`."""
@@ -103,6 +103,8 @@ class StudyReview(TypedDict):
     """The fields of a `node.analytics.data.choices.Choices`, including those that an amendment reuses."""
     rows: int
     incomplete: list[str]
+    levels: dict[str, list[str]]
+    """What the approval adds to the plan's open columns."""
     notes: list[str]
     problems: list[str]
     """What prevents the approval."""

@@ -83,6 +83,8 @@ def _describe(column: NumericColumn | CategoricalColumn, translate: Translations
         yield translate("derived as {expression}", expression=column.expression)
     if isinstance(column, CategoricalColumn):
         yield ", ".join(column.levels)
+        if column.open:
+            yield translate("approvals add levels")
         if column.checkbox:
             yield translate("an empty cell means no")
     else:

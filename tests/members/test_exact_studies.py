@@ -22,7 +22,7 @@ from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed, write_genesis
 from tests.tools.sharing import client
-from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
+from tests.tools.study_cluster import PLAN, WAIT_S, rows_of, study_cluster, write_rows
 
 pytestmark = pytest.mark.slow
 
@@ -53,6 +53,35 @@ async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an
         assert [each["result"] and each["result"]["rows"] for each in results] == [132, 128, None]
         assert (results[1]["result"]["empty_sites"], results[2]["rule"]) == (["m3"], "cohort-size")
         assert table["result"]["counts"] == [[29, 34], [30, 35]]
+
+
+async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(tmp_path):
+    columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:
+        write_genesis(net.cluster)
+        write_rows(net.cluster["m2"], [(*row[:2], "D" if row[0] < 30 else row[2], row[3]) for row in rows_of("m2")])
+        study, data = await net.propose(EXACT | {"columns": columns}), net.calls("m2").data
+        await net.submit("m1", studies.CONTRACT, "add-levels", studies.AddLevels(study, (("disease", "2"),)))
+        await net.approve("m1", choices=ACCEPT)
+
+        with pytest.raises(OperatorRefusal, match=r"also adds your levels .* \(sex: 'D'\)"):
+            await net.approve("m2")
+        with pytest.raises(OperatorRefusal, match="sex is open"):
+            await net.approve("m2", choices=ACCEPT | {"drop_undeclared": ["sex"]})
+        data._egress = EgressPolicy(allow_open_columns=False)
+        with pytest.raises(OperatorRefusal, match="allow_open_columns is false"):
+            await net.approve("m2", choices=ACCEPT)
+        data._egress = EgressPolicy()
+        await net.approve("m2", choices=ACCEPT)
+        with pytest.raises(AssertionError, match="You have approved this study"):
+            await net.submit("m1", studies.CONTRACT, "add-levels", studies.AddLevels(study, (("sex", "X"),)))
+        fit = await m1.stats.glm('I(sex == "D") ~ disease', family="binomial")
+        await asyncio.to_thread(fit.save, tmp_path / "fit.html")
+
+        plan = (await m1.studies.get())["plan"]
+        assert [plan["columns"][name]["levels"] for name in ("sex", "disease")] == [["D", "F", "M"], ["0", "1"]]
+        assert (await m1.stats.crosstab("sex", "site")).json["counts"] == [[0, 10], [30, 30], [30, 30]]
+        assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
 
 
 async def test_only_an_exact_version_that_took_effect_lets_the_others_continue_without_an_owner():
@@ -169,6 +198,7 @@ async def test_the_command_needs_acceptance_despite_yes_and_saves_a_verifiable_p
     async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]):
         root, file, page = net.cluster["m1"].folder.root, tmp_path / "study.toml", tmp_path / "count.html"
         write_genesis(net.cluster)
+        write_rows(net.cluster["m1"], [(age // 2 * 2, *rest) for age, *rest in rows_of("m1")])
 
         async def run(*words):
             return await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(root), *map(str, words)])

@@ -60,6 +60,8 @@ def amend(
     if k is not None:
         plan = parse_plan(plan.model_dump() | {"k": k})
     if disclosure is not None:
+        for name in plan.open_columns if disclosure == "guarded" else ():
+            plan = _changed(plan, name, open=False)
         plan = parse_plan(plan.model_dump() | {"disclosure": disclosure})
     for name in dates:
         if name in plan.columns and plan.columns[name].expression:

@@ -19,7 +19,6 @@ from numpy.typing import NDArray
 from node.analytics.data.amending import cohort_name, describe_rare
 from node.analytics.data.choices import option
 from node.analytics.data.column_names import is_time
-from node.analytics.data.exact_columns import has_codes, widen
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
@@ -150,23 +149,28 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
     if (name := person_id_in(table)) and is_name(name):
         entries[name] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
     person = person_column_in(table)
-    draft = _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)))
-    return replace(draft, plan=draft.plan.model_copy(update={"disclosure": "exact"}))
+    return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
 
 
 def _exact(summary: _Column, k: int, real: Collection[float]) -> _Entry:
+    """Other sites may have more decimals and other levels, and must fit the column without an amendment."""
     entry, complete = _shared(summary, k, real), _shared(summary, 1, real)
     if isinstance(column := complete.column, CategoricalColumn):
-        if len(column.levels) == 1:
-            return _Entry(None, "it has one value here; to use it, declare the levels of all sites")
         # Values that hardly repeat are free text or measurements.
         is_factor = len(column.levels) <= min(SHARED_LEVELS_MAX, summary.counts.total() // 3)
-        if is_factor and (has_codes(column) or not isinstance(entry.column, NumericColumn)):
+        has_codes = all(level.isdigit() and len(level) == 1 for level in column.levels)
+        if is_factor and (has_codes or not isinstance(entry.column, NumericColumn)):
             rare = [level for level in column.levels if 0 < summary.counts[level] < k]
-            is_telling = rare and not has_codes(column) and not _pair(column.levels)
+            is_telling = rare and not has_codes and not _pair(column.levels)
             entry = replace(complete, notes=[*complete.notes, *([describe_rare(rare, k)] if is_telling else [])])
-    is_event = bool(_EVENT_WORDS & set(name_words(summary.info.name)))
-    return entry if entry.column is None else replace(entry, column=widen(entry.column, is_event=is_event))
+    if entry.column is None:
+        return entry
+    if isinstance(entry.column, NumericColumn):
+        changes: dict[str, Any] = {"resolution": None, "time_grid": (), "exposure": True}
+    else:
+        # In a well-known pair, a third value is more likely another coding.
+        changes = {"open": not _pair(entry.column.levels) and {*entry.column.levels} != {"1", "2"}}
+    return replace(entry, column=entry.column.model_copy(update=changes))
 
 
 def local_plan(
@@ -203,7 +207,12 @@ def _read(
 
 
 def _draft(
-    source: TableSource, entries: Mapping[str, _Entry], cohorts: Mapping[str, Cohort], k: int, notes: tuple[str, ...]
+    source: TableSource,
+    entries: Mapping[str, _Entry],
+    cohorts: Mapping[str, Cohort],
+    k: int,
+    notes: tuple[str, ...],
+    disclosure: str = "guarded",
 ) -> Draft:
     columns = {name: entry.column for name, entry in entries.items() if entry.column is not None}
     left_out = {name: entry.comment for name, entry in entries.items() if entry.column is None}
@@ -216,7 +225,7 @@ def _draft(
             "drop the others with `lepton data convert`"
         )
     return Draft(
-        parse_plan({"k": k, "columns": columns, "cohorts": cohorts}),
+        parse_plan({"disclosure": disclosure, "k": k, "columns": columns, "cohorts": cohorts}),
         {name: entries[name].comment for name in columns if entries[name].comment},
         left_out,
         (

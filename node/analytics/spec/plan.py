@@ -126,6 +126,8 @@ class CategoricalColumn(Strict):
     """Codes that stand for a missing value."""
     checkbox: StrictBool = False
     """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
+    open: StrictBool = False
+    """Whether each owner's approval adds the other levels that it has. Only for exact studies."""
     expression: _Expression = ""
     """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
     label: Name | None = None
@@ -135,6 +137,8 @@ class CategoricalColumn(Strict):
     def _check(self) -> Self:
         if self.checkbox and len(self.levels) < 2:
             raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
+        if self.open and (self.checkbox or self.expression):
+            raise ValueError("a checkbox or a derived column cannot be `open`: remove that line")
         if both := [level for level in self.levels if level in self.missing]:
             raise ValueError(f"{both[0]!r} is both a level and a missing code: remove one")
         return self
@@ -207,6 +211,11 @@ class Plan(Strict):
         """The rows that a site must have of a level for Lepton to add it to the plan, which is public."""
         return self.k if self.disclosure == "guarded" else 1
 
+    @property
+    def open_columns(self) -> tuple[str, ...]:
+        """The columns to which approvals add levels."""
+        return tuple(name for name, each in self.columns.items() if isinstance(each, CategoricalColumn) and each.open)
+
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:
             raise AnalyticsError(f"`{SITE}` stands for the data owners, and cannot be used here: choose a column")
@@ -259,6 +268,8 @@ class Plan(Strict):
     def _check(self) -> Self:
         if SITE in self.columns:
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
+        if self.disclosure == "guarded" and self.open_columns:
+            raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
         self._check_derived()
         for name, cohort in self.cohorts.items():
             try:

@@ -59,7 +59,11 @@ class Census:
             if count:
                 exclusions.append({"reason": reason, "subject": subject, "rows": None if is_hidden else count})
         empty = [name for name, has_rows in zip(analysis.sites, by_site, strict=True) if not has_rows]
+        plan = analysis.plan
+        opened = {name: plan.categorical(name).levels for name in plan.open_columns if name in analysis.query.columns}
         return {
+            # A saved page has only the plan as it was proposed.
+            **({"open_levels": opened} if opened else {}),
             "rows": rows,
             # The total would give away the hidden counts.
             "excluded": None if 0 < hidden < k or 0 < excluded - by_reason.sum() < k else excluded,

@@ -37,6 +37,8 @@ class Loaded(Strict):
     vetoes: dict[str, Rule]
     notes: tuple[str, ...]
     problems: tuple[str, ...] = ()
+    levels: dict[str, tuple[str, ...]] = {}
+    """What an approval would add to the open columns."""
 
 
 class Compare(Strict):

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from node.analytics.data.open_columns import describe_levels, find_levels
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import read_unchecked
 from node.analytics.data.site import Site, open_site
@@ -12,7 +13,8 @@ from node.analytics.data.versions import compare_versions
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for
 from node.analytics.spec.fields import Strict
-from node.analytics.spec.plan import decode_plan
+from node.analytics.spec.open_levels import with_added_levels
+from node.analytics.spec.plan import decode_plan, encode_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.computation import Computation
@@ -44,7 +46,7 @@ class Worker:
     """Handles the requests. Methods raise `AnalyticsError`, `TableError` and `OSError`."""
 
     def __init__(self) -> None:
-        self._loaded: tuple[Table, Site] | None = None
+        self._loaded: tuple[tuple[Table, bytes], Site] | None = None
         self._selections: dict[tuple[str, int], _Selection] = {}
 
     def handle(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> Reply:
@@ -56,17 +58,24 @@ class Worker:
         return self._contribute(Contribute.model_validate(header), *parts)
 
     def _load(self, request: Load, plan: bytes, *history: bytes) -> Reply:
+        source, read_as, added = file_source(Path(request.table.path)), parse_read_as(request.table.read_as), {}
         if request.again:
-            self._loaded = None
+            self._loaded, declared = None, decode_plan(plan)
+            if added := find_levels(source, declared, request.table.choices, read_as):
+                plan = encode_plan(with_added_levels(declared, [(name, one) for name in added for one in added[name]]))
         site = self._site(request.table, plan, history)
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
         if request.again:
-            source, read_as = file_source(Path(request.table.path)), parse_read_as(request.table.read_as)
             notes += person_notes(
                 find_person_column(source, read_as), site.plan.k, is_exact=site.plan.disclosure == "exact"
             )
         return Loaded(
-            rows=site.rows, incomplete=site.incomplete, vetoes=vetoes, notes=notes, problems=site.problems
+            rows=site.rows,
+            incomplete=site.incomplete,
+            vetoes=vetoes,
+            notes=(*notes, *describe_levels(added)),
+            problems=site.problems,
+            levels=added,
         ), ()
 
     def _contribute(
@@ -89,7 +98,7 @@ class Worker:
         return Contributed(), (words.astype("<i4").tobytes(), selection.record)
 
     def _site(self, table: Table, plan: bytes, history: Sequence[bytes]) -> Site:
-        key = table.model_copy(update={"path": ""})
+        key = table.model_copy(update={"path": ""}), plan
         if self._loaded is None or self._loaded[0] != key:
             self._loaded, self._selections = None, {}
             path, read_as = Path(table.path), parse_read_as(table.read_as)

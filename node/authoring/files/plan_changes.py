@@ -63,6 +63,8 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
         yield f"derived as {column.expression}"
     if isinstance(column, CategoricalColumn):
         yield f"levels {_listed(column.levels)}"
+        if column.open:
+            yield "open (approvals add levels)"
         if column.checkbox:
             yield "checkbox (an empty cell means no)"
     elif column.identifier:

@@ -42,7 +42,7 @@ TERM: Final = datetime.timedelta(days=365)
 
 _EPOCH: Final = datetime.date(1970, 1, 1)
 _LINE_CHARACTERS_MAX: Final = 110
-_COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels", "checkbox")
+_COLUMN_KEYS: Final = (*NumericColumn.model_fields, "levels", "checkbox", "open")
 _TERMS = """\
 # A study: the analysis plan that each data owner approves once. Its contents, except comments, go on the ledger.
 # Review it, then run: lepton study propose FILE
@@ -78,6 +78,7 @@ _COHORTS = """\
 #   older_women = { where = ["age >= 65", "sex == 'Female'"], complete = ["weight"] }
 [cohorts]"""
 _EXACT_COHORTS = """\
+# A column with `open = true` gains the other levels that the owners have, when they approve.
 # A query uses its own complete cases, and may have --where. To name a subgroup for --cohort, add a line such as:
 #   older_women = { where = ["age >= 65", "sex == 'Female'"] }
 [cohorts]"""

@@ -30,7 +30,7 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
     # Only some kinds need scipy, which is slow to import.
     module = import_module(f"{__package__}.{analysis.query.kind}")
     try:
-        report: Report = module.report(result, analysis)
+        report: Report = module.report(result, _with_open_levels(result, analysis))
         facts = (
             ("Rows used", f"{result['rows']:,}"),
             ("Rows excluded", _describe_excluded(result, analysis)),
@@ -49,6 +49,13 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
         ) from error
     json = envelope | report.json | {"warnings": list(warnings)}
     return replace(report, facts=(*facts, *report.facts, *_checkboxes(analysis)), warnings=warnings, json=json)
+
+
+def _with_open_levels(result: Result, analysis: Analysis) -> Analysis:
+    columns = dict(analysis.plan.columns)
+    for name, levels in result.get("open_levels", {}).items():
+        columns[name] = columns[name].model_copy(update={"levels": tuple(levels)})
+    return replace(analysis, plan=analysis.plan.model_copy(update={"columns": columns}))
 
 
 def _describe_excluded(result: Result, analysis: Analysis) -> str:

@@ -18,6 +18,7 @@ class Column(inputs.Column):
     """A column. It is categorical if it has levels."""
 
     checkbox: bool = False
+    open: bool = False
     identifier: bool = False
     boundary_knots: tuple[float, ...] = ()
     date: bool = False

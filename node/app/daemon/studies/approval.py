@@ -11,6 +11,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.calls import data_decision, titled
@@ -125,8 +126,8 @@ class StudyApprovals:
 
     async def prepare(
         self, study: StudyView, options: StudyOptions, sign_off: SignOff
-    ) -> tuple[studies.Approve, tuple[str, ...]]:
-        """Store the selection, and return the transaction with the notes for the operator. Raises `AwaitsSecond`."""
+    ) -> tuple[studies.AddLevels, studies.Approve, tuple[str, ...]]:
+        """Store the selection, and return the transactions with the notes for the operator. Raises `AwaitsSecond`."""
         async with self._preparing(study):
             chosen = await self._choose(study, options)
             review, stored = await self._review(study, chosen)
@@ -142,7 +143,9 @@ class StudyApprovals:
             else:
                 await self._rows.keep(study.id, chosen.selection)
         incomplete = tuple(review["incomplete"])
-        return studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, incomplete), stored.notes
+        levels = tuple((name, level) for name, own in review["levels"].items() for level in own)
+        approve = studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, incomplete)
+        return studies.AddLevels(study.id, levels), approve, stored.notes
 
     @asynccontextmanager
     async def _preparing(self, study: StudyView) -> AsyncIterator[None]:
@@ -320,6 +323,7 @@ class StudyApprovals:
             "choices": chosen.choices.model_dump(mode="json"),
             "rows": 0,
             "incomplete": [],
+            "levels": {},
             "vetoes": {},
             "notes": [],
             "problems": [],
@@ -336,6 +340,10 @@ class StudyApprovals:
         except AnalyticsError as error:
             return review | {"problems": [str(error), *unaccepted]}, stored
         problems, warnings = await self._check_versions(study, chosen, path, stored)
+        problems += self._data.why_not_added(loaded.levels)
+        if unaccepted and loaded.levels:
+            added = "; ".join(f"{name}: {listed(own)}" for name, own in loaded.levels.items())
+            unaccepted.append(f"Approving also adds your levels to the plan, which all members can read ({added})")
         warnings += self._data.consent.exact_warnings(study, (chosen.name, sha256))
         if not is_exact:
             warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
@@ -345,6 +353,7 @@ class StudyApprovals:
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
+            "levels": {name: list(own) for name, own in loaded.levels.items()},
             "notes": list(notes),
             "problems": [*loaded.problems, *problems, *unaccepted],
         }

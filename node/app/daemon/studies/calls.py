@@ -72,11 +72,15 @@ class StudyCalls:
             if self.data.is_paused(found):
                 review = await self.resumptions.run(found, options, self.sign_off)
                 return Outcome(b"", True, head(self.state).height, True, "", "", tuple(review["notes"]))
-            approve, notes = await self.approvals.prepare(found, options, self.sign_off)
+            added, approve, notes = await self.approvals.prepare(found, options, self.sign_off)
         except AwaitsSecond as first:
             return first.outcome
         finally:
             self.agent.wake()
+        if added.levels:
+            outcome = await self.submit(found.id, studies.CONTRACT, "add-levels", encode(added))
+            if not outcome.accepted:
+                return outcome
         return replace(await self.submit(found.id, studies.CONTRACT, "approve", encode(approve)), notes=notes)
 
     async def approve_query(self, query: bytes) -> Outcome:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -10,8 +10,9 @@ from typing import Final
 
 import numpy as np
 
-from node.analytics.data.choices import Choices
+from node.analytics.data.choices import Choices, option
 from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.spec.names import listed
 from node.analytics.spec.query import Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
@@ -23,7 +24,7 @@ from node.app.folder.study_records import History, StudyChoices, StudyRecords
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
-from node.engine.training.algorithms.statistics import computation_of, plan_of
+from node.engine.training.algorithms.statistics import computation_of, encoded_plan_of, plan_of
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.validation import HeldOutScores
 from node.ledger import protocol
@@ -120,6 +121,15 @@ class StudyData:
     def sites_min(self) -> int:
         return self._egress.sites_min
 
+    def why_not_added(self, levels: Mapping[str, Sequence[str]]) -> list[str]:
+        """Why this member's approval may not publish these levels of open columns."""
+        return [
+            f"{name}: undeclared {listed(own)}, and egress.allow_open_columns is false. To declare a level, run: "
+            f"lepton study amend {option('--level', name, own[0])}"
+            for name, own in levels.items()
+            if not self._egress.allow_open_columns
+        ]
+
     def choices(self, study: StudyView) -> StudyChoices:
         """The choices of this member's approval on the ledger. Blocking."""
         return self._records.choices(study.id, self._approved(study))
@@ -130,13 +140,13 @@ class StudyData:
         history = await asyncio.to_thread(self._records.history, choices.sha256)
         request = Load(table=_table(study, path, choices), again=True)
         async with self._worker(study.id) as worker:
-            return (await worker.request(request, [study.terms.plan, *history.cohorts], Loaded))[0], history
+            return (await worker.request(request, [encoded_plan_of(study), *history.cohorts], Loaded))[0], history
 
     async def compare(self, study: StudyView, path: Path, choices: StudyChoices, other: Path) -> Compared:
         """How a table differs from another version of it, in the study's columns."""
         request = Compare(table=_table(study, path, choices), other=str(other))
         async with self._worker(study.id) as worker:
-            return (await worker.request(request, [study.terms.plan], Compared))[0]
+            return (await worker.request(request, [encoded_plan_of(study)], Compared))[0]
 
     async def verify(self, study: StudyView) -> None:
         """Check that the approved data is unchanged and has no privacy budget."""
@@ -152,7 +162,7 @@ class StudyData:
         """Have the worker read the rows, unless it has them."""
         async with self._using(study) as (worker, table):
             history = await asyncio.to_thread(self._records.history, _sha256(table))
-            await worker.request(Load(table=table), [study.terms.plan, *history.cohorts], Loaded)
+            await worker.request(Load(table=table), [encoded_plan_of(study), *history.cohorts], Loaded)
 
     async def begin(self, study: StudyView) -> bool:
         table, owners = (await asyncio.to_thread(self.choices, study)).sha256, study.terms.owners
@@ -188,7 +198,7 @@ class StudyData:
                 own_cells=own_cells,
                 safeguards=safeguards,
             )
-            inputs = [study.terms.plan, query.terms.recipe, state, secret, *history.cohorts]
+            inputs = [encoded_plan_of(study), query.terms.recipe, state, secret, *history.cohorts]
             reply, parts = await worker.request(request, inputs, Contributed)
             if reply.veto is None and parts[1] and parts[1] not in history.cohorts:
                 await self._keep(_sha256(table), replace(history, cohorts=(*history.cohorts, parts[1])))

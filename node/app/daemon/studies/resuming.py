@@ -71,6 +71,11 @@ class Resumptions:
             f"declare; to continue with it, run: lepton study amend {study.id.hex()[:8]}"
             for column in sorted({*loaded.incomplete} - {*approval.incomplete})
         ]
+        problems += [
+            f"version {selection.number} of {name} has new levels of {column}; to continue with it, run: lepton study "
+            f"amend {study.id.hex()[:8]}"
+            for column in loaded.levels
+        ]
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal("\n".join(problems))
@@ -90,6 +95,7 @@ class Resumptions:
             "choices": Choices.model_validate_json(choices.choices).model_dump(mode="json"),
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
+            "levels": {},
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "notes": [EXPOSURE, *notes, *loaded.notes],
             "problems": problems,

@@ -17,7 +17,8 @@ from typing import Final, Protocol
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for
-from node.analytics.spec.plan import Plan, decode_plan
+from node.analytics.spec.open_levels import with_added_levels
+from node.analytics.spec.plan import Plan, decode_plan, encode_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.computation import VETO_ROUNDS_MAX, Computation
@@ -84,15 +85,25 @@ def study_of(state: StateReader, query: JobView) -> StudyView:
 
 
 def plan_of(study: StudyView) -> Plan:
-    """The plan on the ledger. Raises `AnalyticsError` if it is invalid."""
-    return _plan(study.terms.plan)
+    """The plan on the ledger, with the levels that its approvals add. Raises `AnalyticsError` if it is invalid."""
+    return _plan(encoded_plan_of(study))
+
+
+def encoded_plan_of(study: StudyView) -> bytes:
+    """The encoding of `plan_of`. Raises `AnalyticsError`."""
+    return _completed(study.terms.plan, study.added_levels) if study.added_levels else study.terms.plan
+
+
+@lru_cache(maxsize=CACHED_MAX)
+def _completed(plan: bytes, added: tuple[tuple[str, str], ...]) -> bytes:
+    return encode_plan(with_added_levels(_plan(plan), added))
 
 
 def computation_of(
     study: StudyView, query: JobView, *, own_cells: bool = False, safeguards: Safeguards = NO_SAFEGUARDS
 ) -> Computation:
     """The rounds of the query on the ledger. Raises `AnalyticsError` if it or its plan is invalid."""
-    return _computation(study.terms.plan, query.terms.recipe, study.terms.owners, own_cells, safeguards)
+    return _computation(encoded_plan_of(study), query.terms.recipe, study.terms.owners, own_cells, safeguards)
 
 
 @lru_cache(maxsize=CACHED_MAX)

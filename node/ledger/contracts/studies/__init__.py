@@ -32,6 +32,7 @@ from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.agreements import TERM_MS_MAX
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.studies.methods import (
+    add_levels,
     allow_without,
     approve,
     ask,
@@ -54,6 +55,7 @@ from node.ledger.contracts.studies.types import (
     PLAN_BYTES_MAX,
     QUOTA_MAX,
     STUDIES_SINCE,
+    AddLevels,
     AllowWithout,
     Approval,
     Approve,
@@ -90,7 +92,8 @@ def _examples() -> Examples:
     ended = yield Call("dot", "propose", terms)
     yield Call("ada", "withdraw", Withdraw(ended, ""))
     yield Call("ada", "allow-without", AllowWithout(ended))
-    yield Call("dot", "propose-described", DescribedTerms(terms, About("office", description="a\nb")))
+    described = yield Call("dot", "propose-described", DescribedTerms(terms, About("office", description="a\nb")))
+    yield Call("ada", "add-levels", AddLevels(described, (("stage", "IV"),)))
 
 
 STUDIES = Contract(
@@ -99,6 +102,7 @@ STUDIES = Contract(
         "propose": Method(StudyTerms, propose, since=STUDIES_SINCE),
         "propose-described": Method(DescribedTerms, propose_described, since=ABOUT_SINCE),
         "approve": Method(Approve, approve, since=STUDIES_SINCE),
+        "add-levels": Method(AddLevels, add_levels, since=CONSENT_SINCE),
         "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
         "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
         "allow-without": Method(AllowWithout, allow_without, since=CONSENT_SINCE),
@@ -115,6 +119,7 @@ __all__ = [
     "QUOTA_MAX",
     "STUDIES",
     "STUDIES_SINCE",
+    "AddLevels",
     "AllowWithout",
     "Approval",
     "Approve",

@@ -6,7 +6,7 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts import training
 from node.ledger.contracts.about import why_not_about
-from node.ledger.contracts.contract import Context, Rejected, require_reason
+from node.ledger.contracts.contract import Context, Rejected, is_text, require_reason
 from node.ledger.contracts.studies.store import (
     about_key,
     ancestors,
@@ -17,13 +17,16 @@ from node.ledger.contracts.studies.store import (
     exact_owners,
     exact_owners_key,
     is_exact,
+    levels_key,
     plan_key,
     study_key,
 )
 from node.ledger.contracts.studies.types import (
+    ADDED_LEVELS_MAX,
     COLUMN_CHARACTERS_MAX,
     CONSENT_SINCE,
     INCOMPLETE_MAX,
+    AddLevels,
     AllowWithout,
     Approval,
     Approve,
@@ -78,6 +81,17 @@ def propose_described(context: Context, call: DescribedTerms) -> None:
         raise Rejected("bad-about", why)
     propose(context, call.terms)
     context.store(about_key(context.transaction), call.about)
+
+
+def add_levels(context: Context, call: AddLevels) -> None:
+    """Name the levels that an owner's approval will add. It replaces the owner's earlier call."""
+    _load_unanswered(context, call.study)
+    texts = (text for pair in call.levels for text in pair)
+    if len(call.levels) > ADDED_LEVELS_MAX or not all(text and is_text(text, COLUMN_CHARACTERS_MAX) for text in texts):
+        raise Rejected(
+            "bad-levels", f"Add at most {ADDED_LEVELS_MAX} levels, each in one line. Amend the study instead."
+        )
+    context.store(levels_key(call.study, context.org), call)
 
 
 def approve(context: Context, call: Approve) -> None:

@@ -7,7 +7,7 @@ from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts import training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.studies.types import Approval, Consents, Study, StudyState, StudyTerms
+from node.ledger.contracts.studies.types import AddLevels, Approval, Consents, Study, StudyState, StudyTerms
 
 CONTRACT = "studies"
 _CHANGING = f"{CONTRACT}/study/".encode()
@@ -45,6 +45,8 @@ class StudyView:
     allow_without: tuple[OrgId, ...]
     """The members that let the others query their tables without them. The owners of an exact study all do."""
     about: About | None = None
+    added_levels: tuple[tuple[str, str], ...] = ()
+    """What the approvals add to the plan's open columns, sorted. It is final once the study is active."""
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -72,6 +74,7 @@ def study(view: View, id_: Digest) -> StudyView | None:
     queried = {earlier.terms.owners for earlier in versions.values() if earlier.asked}
     origin, plan = [id_, *versions][-1], view.get(plan_key(id_)) or b""
     allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if is_exact(plan) else ())}
+    additions = [view.load(AddLevels, levels_key(id_, org)) for org in record.approved if is_exact(plan)]
     return StudyView(
         id=id_,
         terms=replace(record.terms, plan=plan),
@@ -89,6 +92,7 @@ def study(view: View, id_: Digest) -> StudyView | None:
         origin=origin,
         allow_without=tuple(sorted(allow_without)),
         about=view.load(About, about_key(id_)),
+        added_levels=tuple(sorted({pair for call in additions if call is not None for pair in call.levels})),
     )
 
 
@@ -175,6 +179,11 @@ def about_key(id_: Digest) -> str:
 def plan_key(id_: Digest) -> str:
     """The key of a study's plan."""
     return f"plan/{id_.hex()}"
+
+
+def levels_key(id_: Digest, org: OrgId) -> str:
+    """The key of an owner's `AddLevels`."""
+    return f"levels/{id_.hex()}/{org}"
 
 
 def approval_key(id_: Digest, org: OrgId) -> str:

@@ -18,6 +18,7 @@ KINDS_MAX = 32
 KIND_CHARACTERS_MAX = 32
 QUOTA_MAX = 100_000
 PLAN_BYTES_MAX = 60 << 10
+ADDED_LEVELS_MAX = 256
 INCOMPLETE_MAX = 512
 COLUMN_CHARACTERS_MAX = 200
 AMENDMENTS_MAX = 64
@@ -106,6 +107,15 @@ class AllowWithout:
     """
 
     study: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class AddLevels:
+    """`add-levels`: an owner names its levels of the plan's open columns. They count once it has approved."""
+
+    study: Digest
+    levels: tuple[tuple[str, str], ...]
+    """Each is a column and a level."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from scipy import stats
 from node.analytics.data.amending import amend, fit_to_data
 from node.analytics.data.choices import NO_CHOICES, Choices
 from node.analytics.data.drafting import draft_plan
+from node.analytics.data.open_columns import find_levels
 from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError, Rule
 from node.analytics.queries.independence import chi_square, fisher
@@ -17,10 +18,12 @@ from node.analytics.queries.validate import frame_of
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import FORMATS, render
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram
-from node.analytics.spec.plan import encode_plan
+from node.analytics.spec.open_levels import with_added_levels
+from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.validation import Validate
 from node.ledger.contracts.studies.store import is_exact
+from node.tables.read_as import AUTO_DETECT
 from tests.tools.descriptive import run_federated, table_rows
 from tests.tools.site_tables import NUMERIC, levels, plan_of, table
 
@@ -187,12 +190,23 @@ def test_other_sites_fit_the_draft_despite_decimals_and_rare_levels():
         "name": [f"person {at // 2}" for at in range(40)],
         "patient_id": [at // 2 for at in range(40)],
     }
-    other = {"weight": [61.2345], "stage": [4], "arm": ["C"], "region": ["south"], "patient_id": [900]}
+    other = {"weight": [61.2345], "stage": [0], "arm": ["D"], "region": ["south"], "patient_id": [900]}
 
     draft = draft_plan(table(own), disclosure="exact")
+    added = find_levels(table(other), draft.plan, NO_CHOICES, AUTO_DETECT)
+    plan = with_added_levels(draft.plan, [(name, level) for name in added for level in added[name]])
 
-    assert open_site(table(other), draft.plan).rows == 1
-    assert (draft.plan.disclosure, list(draft.plan.cohorts)) == ("exact", ["all"])
-    assert list(draft.plan.columns) == ["weight", "stage", "arm", "patient_id"]
+    assert open_site(table(other), plan).rows == 1
+    assert (plan.disclosure, list(plan.cohorts)) == ("exact", ["all"])
+    assert list(plan.columns) == ["weight", "stage", "arm", "patient_id"]
+    assert [plan.categorical(name).levels for name in added] == [("0", "1", "2", "3"), ("A", "B", "C", "D")]
     assert any("fewer than 5 rows here have 'C'" in note for note in draft.notes)
-    assert fit_to_data(draft.plan, table(other | {"arm": ["D"]}))[0].categorical("arm").levels == ("A", "B", "C", "D")
+    assert fit_to_data(draft.plan, table(other))[0].categorical("arm").levels == ("A", "B", "C", "D")
+    assert not amend(plan, disclosure="guarded").open_columns
+
+
+@pytest.mark.parametrize("values", [[1, 99], [1, "unknown"], [1, "Jane Doe"], [1, *range(10, 40)], ["I", "II"]])
+def test_missing_codes_free_text_and_other_codings_do_not_become_levels(values):
+    plan = parse_plan(EXACT.model_dump() | {"columns": {"stage": levels("1", "2", "3", open=True)}})
+
+    assert not find_levels(table({"stage": values}), plan, NO_CHOICES, AUTO_DETECT)

@@ -1,0 +1,59 @@
+"""Finds the levels that a site's approval adds to the open columns of an exact study."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from node.analytics.data.choices import Choices, option
+from node.analytics.data.reading import LevelReader, means_missing, read_columns
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.fields import is_name
+from node.analytics.spec.level_texts import in_r_order
+from node.analytics.spec.names import listed
+from node.analytics.spec.plan import Plan
+from node.tables import TableSource
+from node.tables.matcher import differing_in_zeros, merged_spellings
+from node.tables.read_as import ReadAs
+
+ADDED_MAX: Final = 12
+"""For one column. More are probably free text, or another coding."""
+
+
+def find_levels(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> dict[str, tuple[str, ...]]:
+    """The new levels, by column. Doubtful values stay undeclared, and so stop the approval. Raises `AnalyticsError`."""
+    for name in plan.open_columns:
+        if name in choices.drop_undeclared:
+            # Another owner could add the level, which would bring the rows back.
+            raise AnalyticsError(
+                f"{name} is open, so it has no undeclared levels to drop. Treat a value as missing with "
+                f"{option('--missing', name, 'VALUE')}, or have the column's `open` removed in an amendment"
+            )
+    readers = read_columns(source, plan, choices, read_as)[1] if plan.open_columns else {}
+    added = {name: _new_levels(own) for name in plan.open_columns if isinstance(own := readers[name], LevelReader)}
+    return {name: levels for name, levels in added.items() if levels}
+
+
+def describe_levels(added: dict[str, tuple[str, ...]]) -> Iterator[str]:
+    """The notes for the owner."""
+    for name, levels in added.items():
+        yield (
+            f"WARNING: {name}: approving adds {listed(levels)} to the plan, permanently and for all members to read. "
+            f"If that is another spelling of a level, recode it. To keep it private, pass "
+            f"{option('--missing', name, levels[0])}"
+        )
+
+
+def _new_levels(reader: LevelReader) -> tuple[str, ...]:
+    column = reader.column
+    if reader.coding_problem() or differing_in_zeros(list(reader.undeclared), column.levels):
+        return ()
+    # A word among numbers would change how models use the column.
+    has_numbers = all(as_number(level) is not None for level in column.levels)
+    added: list[str] = []
+    # In ascending order, so that an 8 after a new 7 is not taken for a missing code.
+    for text in in_r_order(merged_spellings(reader.undeclared)):
+        known = column.model_copy(update={"levels": (*column.levels, *added)})
+        is_level = is_name(text) and not means_missing(text, known, is_labelled=True)
+        if is_level and (not has_numbers or as_number(text) is not None):
+            added.append(text)
+    return tuple(added) if len(added) <= ADDED_MAX else ()
