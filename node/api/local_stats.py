@@ -14,7 +14,6 @@ from node.analytics.data.grids import cut_points, value_range
 from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
-from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.derived import parse_definitions
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.expressions.syntax import parse_expression
@@ -100,8 +99,7 @@ class LocalStats(Queries):
         choices = self._choices
         if declared is None:
             # A flaw in a column that the query doesn't read must not stop it.
-            tested = (name for text in query.where for name in parse_condition(text).columns)
-            named = [name for name in (*query.columns, *tested) if name not in query.computed_columns]
+            named = [name for name in (*query.columns, *query.tested_columns) if name not in query.computed_columns]
             plan, whole = only_columns(plan, [*named, *_inputs(query.computed_columns)]), plan
             missing, real = (
                 {name: own for name, own in pairs.items() if whole.column(name) and name in plan.columns}
@@ -121,7 +119,8 @@ class LocalStats(Queries):
         incomplete = [name for name in needed if not rows.frame.present(name).all()]
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
-        result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame)], rules=False)
+        analysis.check_names()
+        result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame, name=sites[0])], rules=False)
         notes = (*left_out, *rows.notes, *describe_suspected(rows.suspected))
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
             notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)

@@ -44,6 +44,7 @@ async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an
         first = await start_exact(net)
 
         results = [await net.run(Count(where=(f"age >= {age}",))) for age in (20, 21, 86)]
+        assert (await net.run(Count(where=("site != m1",))))["result"]["rows"] == 72
         await net.submit("m3", studies.CONTRACT, "withdraw", studies.Withdraw(first, ""))
         await net.propose(EXACT, amends=first, owners=("m1", "m2"))
         for org in ("m1", "m2"):

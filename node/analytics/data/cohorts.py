@@ -28,18 +28,22 @@ def cohort_mask(plan: Plan, name: str, frame: Frame) -> NDArray[np.bool_]:
 
 
 def select_cohort(
-    plan: Plan, query: BaseQuery, frame: Frame, site: int = 0, kept: NDArray[np.bool_] | None = None
+    plan: Plan, query: BaseQuery, frame: Frame, site: int = 0, kept: NDArray[np.bool_] | None = None, name: str = ""
 ) -> Frame:
     """R's complete cases among the rows that meet the cohort's and the query's conditions, with no disclosure rule.
 
-    `site` is the index in `Analysis.sites`, and `kept` has the rows that the owner did not drop.
+    `site` is the index of its `name` in `Analysis.sites`. `kept` has the rows that the owner did not drop.
     """
     plan, frame = with_formula_columns(plan, query, frame)
     mask = np.ones(frame.rows, np.bool_) if kept is None else kept
     exclusions = {DROPPED: int(np.count_nonzero(~mask))}
     for step in filters(plan, query):
-        is_missing = step.reason == "missing"
-        passes = frame.present(step.subject) if is_missing else _meets(plan, parse_condition(step.subject), frame)
+        if step.reason == "missing":
+            passes = frame.present(step.subject)
+        elif (condition := parse_condition(step.subject)).column == SITE:
+            passes = np.full(frame.rows, (name in condition.values) == (condition.operator == "in"))
+        else:
+            passes = _meets(plan, condition, frame)
         exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
     for text in query.computed_columns:
         if text in frame.numbers and np.isinf(frame.numbers[text][mask]).any():

@@ -67,12 +67,12 @@ class Site:
         """The number of rows in the file."""
         return self.frame.rows
 
-    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = ()) -> Selection:
-        """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
+    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = (), owner: str = "") -> Selection:
+        """The query's rows and columns. `site` is the `owner`'s index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
         if plan.disclosure == "exact":
             plan, frame = with_formula_columns(plan, query, self.frame, self.choices.omit)
-            frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows))
+            frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows), owner)
             omitted = with_dependents(plan, self.choices.omit)
             lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in omitted)
             return Selection(replace(frame, has_dropped=self.kept.bit_count() < self.rows or lacks_column), b"")

@@ -2,6 +2,7 @@
 
 from abc import abstractmethod
 
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.fields import Name, Strict
 from node.analytics.spec.plan import Conditions
 
@@ -27,6 +28,11 @@ class BaseQuery(Strict):
     def computed_columns(self) -> tuple[str, ...]:
         """Those of `columns` that are expressions of a formula, which each site computes."""
         return ()
+
+    @property
+    def tested_columns(self) -> tuple[str, ...]:
+        """The columns in `where`, which may include `site`. Raises `AnalyticsError`."""
+        return tuple(name for text in self.where for name in parse_condition(text).columns)
 
     @property
     def event_column(self) -> str | None:

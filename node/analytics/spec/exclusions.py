@@ -26,5 +26,5 @@ def filters(plan: Plan, query: BaseQuery) -> list[Exclusion]:
     for text in (*cohort.where, *query.where):
         steps += [Exclusion("missing", name) for name in parse_condition(text).complete_columns]
         steps.append(Exclusion("condition", text))
-    steps += [Exclusion("missing", name) for name in (*cohort.complete, *query.complete_columns) if name != SITE]
-    return list(dict.fromkeys(steps))
+    steps += [Exclusion("missing", name) for name in (*cohort.complete, *query.complete_columns)]
+    return [step for step in dict.fromkeys(steps) if step != ("missing", SITE)]

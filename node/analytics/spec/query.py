@@ -7,6 +7,7 @@ from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.names import unknown
@@ -92,7 +93,10 @@ class Analysis:
                 raise AnalyticsError("A validation uses all held-out rows, so it takes no --where.")
             self.require_exact("--where", "the owners of a guarded study approve each cohort")
         for text in self.query.where:
-            self.plan.check_condition(text)
+            if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
+                self.plan.check_condition(text)
+            elif strangers := [name for name in condition.values if name not in self.sites]:
+                raise unknown("site", strangers[0], self.sites)
         for text in self.query.computed_columns:
             self.require_exact(
                 f"{text} in a formula",

@@ -124,7 +124,7 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
     analysis = Analysis(site.plan, query, request.sites, version=recipe_version(recipe), safeguards=request.safeguards)
     computation = computation_for(analysis, own_cells=request.own_cells)
     try:
-        selected = site.select(query, request.sites.index(request.site), history)
+        selected = site.select(query, request.sites.index(request.site), history, request.site)
     except Blocked as blocked:
         return _Selection(computation, veto=blocked.rule)
     return _Selection(computation, selected.frame, selected.record)

@@ -143,7 +143,7 @@ class EgressPolicy:
         """Describe why a query could print a group with rows at fewer than `sites_min` sites, if it could."""
         setting = "contributors_min" if self.contributors_min == self.sites_min else "require_secure"
         limit = f"egress.{setting} needs rows of {self.sites_min} sites in each group"
-        if self.sites_min > 1 and SITE in query.columns:
+        if self.sites_min > 1 and SITE in (*query.columns, *query.tested_columns):
             return f"{limit}. Ask without `{SITE}`"
         if self.sites_min > 1 and has_uncounted_groups:
             return f"{limit}, and counting them needs protocol version 4. Run: lepton network upgrade"

@@ -22,6 +22,7 @@ from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.validation import Validate
+from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.studies.store import is_exact
 from node.tables.read_as import AUTO_DETECT
 from tests.tools.descriptive import run_federated, table_rows
@@ -39,7 +40,7 @@ SITES = {
 def ask(query, plan=EXACT, sites=SITES, choices=NO_CHOICES, **options):
     analysis = Analysis(plan, query, tuple(sites), **options)
     opened = [open_site(table(columns), plan, choices) for columns in sites.values()]
-    run = run_federated(analysis, [site.select(query, at).frame for at, site in enumerate(opened)])
+    run = run_federated(analysis, [opened[at].select(query, at, owner=name).frame for at, name in enumerate(sites)])
     return run, build_report(run.outcome.result, analysis) if hasattr(run.outcome, "result") else None
 
 
@@ -84,6 +85,15 @@ def test_a_policy_on_contributors_applies_and_keeps_empty_sites_anonymous():
 
     assert (two.json["has_empty_site"], two.json["empty_sites"]) == (True, [])
     assert three.outcome.rule == Rule.CONTRIBUTORS
+
+
+def test_a_condition_can_leave_out_a_site_unless_a_policy_forbids_results_by_site():
+    queries = [Count(where=(text,)) for text in ("site != b", "site in [a, c]")]
+
+    assert [ask(query)[1].json["rows"] for query in queries] == [41, 41]
+    assert "Ask without `site`" in EgressPolicy(contributors_min=2).query_violation(
+        queries[0], has_uncounted_groups=False
+    )
 
 
 def test_a_guarded_result_warns_about_an_empty_site_without_saying_which_or_how_many():
@@ -161,6 +171,8 @@ def test_a_validation_accepts_a_tiny_site_and_a_dominant_error():
     [
         (GUARDED, Count(where=("age > 1",)), 2, "--where needs an exact study.*--disclosure exact"),
         (EXACT, Count(where=("agee > 1",)), 2, "agee"),
+        (EXACT, Count(where=("site != z",)), 2, "no site 'z'"),
+        (EXACT, Count(where=("site > 1",)), 2, "stands for the data owners"),
         (EXACT, Count(where=("sex > 1",)), 2, "is categorical"),
         (EXACT, Count(where=("age > 1 & bp > 1",)), 2, "one comparison for each condition"),
         (EXACT, Validate(job="0" * 64, task="binary", outcome="", where=("age > 1",)), 2, "takes no --where"),
