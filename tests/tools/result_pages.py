@@ -168,6 +168,20 @@ def record_checkboxes(folder):
     _save(folder, StudyStory(plan=plan), {"count": Count(), "crosstab": Crosstab(row="sex", column="died")}, plan)
 
 
+def record_exact(folder):
+    plan = parse_plan(PLAN.model_dump() | {"disclosure": "exact", "k": 30})
+    queries = {
+        "count": Count(where=("age >= 18",)),
+        "crosstab": Crosstab(row="arm", column="died"),
+        "histogram": Histogram(column="age", by="sex"),
+        "table1": Table1(variables=("age", "sex"), by="arm", tests=True),
+        "km": KaplanMeier(time="days", event="died", by="sex"),
+        "cox": cox_query("Surv(days, died) ~ age + arm", plan),
+        "glm": glm_query("died ~ age + sex", plan, family="binomial"),
+    }
+    _save(folder, StudyStory(plan=plan), queries, plan)
+
+
 def _save(folder, story, queries, plan, **changes):
     folder.mkdir(parents=True)
     (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
@@ -180,3 +194,4 @@ if __name__ == "__main__":
     record(RECORDED / sys.argv[1])
     record_unusual(RECORDED / f"{sys.argv[1]}-unusual")
     record_checkboxes(RECORDED / f"{sys.argv[1]}-checkboxes")
+    record_exact(RECORDED / f"{sys.argv[1]}-exact")
