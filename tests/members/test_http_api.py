@@ -219,6 +219,18 @@ async def test_an_analyst_proposes_queries_and_downloads_with_json_alone(site, t
         assert (await analyst.call("stats.count"))["report"]["json"]["rows"] == 200
 
 
+async def test_an_amendment_to_an_exact_study_needs_acceptance_and_permits_conditions(site):
+    async with site() as net:
+        await net.study()
+        assert "needs an exact study" in (await net.analyst.error("stats.count", where=["age >= 50"]))[2]
+        study = (await net.analyst.call("studies.amend", disclosure="exact"))["id"]
+
+        assert "--accept-exact" in (await net.approver.error("studies.approve", study=study))[2]
+        await net.approver.call("studies.approve", study=study, accept_exact=True)
+
+        assert "not meeting age >= 50" in json.dumps(await net.analyst.call("stats.count", where=["age >= 50"]))
+
+
 async def test_an_analyst_cannot_use_another_analysts_study(site):
     async with site() as net:
         study = await net.study()

@@ -11,7 +11,7 @@ import numpy as np
 
 from node.analytics.queries.local import run_locally
 from node.analytics.queries.validate import frame_of
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis
@@ -176,6 +176,7 @@ def record_exact(folder):
         "histogram": Histogram(column="age", by="sex"),
         "table1": Table1(variables=("age", "sex"), by="arm", tests=True),
         "km": KaplanMeier(time="days", event="died", by="sex"),
+        "correlation": Correlation(variables=("age", "visits")),
         "cox": cox_query("Surv(days, died) ~ age + arm", plan),
         "glm": glm_query("died ~ age + sex", plan, family="binomial"),
     }

@@ -34,7 +34,7 @@ from tests.tools.founding import Founding
 from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, StudyStory, final_state
 
 PAGES = sorted(RECORDED.glob("*/*.html"))
-PROOF = re.compile(r'(?<=data-format="1">)[^<]*')
+PROOF = re.compile(r'(?<=data-format="\d">)[^<]*')
 FROZEN = {
     "format1/**/*.py": "054e5e49bad27df513efb0eac018b538172f0188eaa9158acd4f6f2ca2cc92fe",
     "format2.py": "f809a9b95b783b256cf823ef2136e848f31abdf2c53c7e78f45b990ed7c91f7b",
@@ -122,7 +122,7 @@ def test_another_network_a_newer_format_and_a_truncated_page_are_rejected(page, 
     with pytest.raises(ResultPageError, match="from another network"):
         verify(page, Founding(["a", "b"]).genesis)
     with pytest.raises(ResultPageError, match=rf"format {FORMAT + 1}.*upgrade Lepton"):
-        verify(page.replace('data-format="1"', f'data-format="{FORMAT + 1}"'))
+        verify(re.sub(r'data-format="\d"', f'data-format="{FORMAT + 1}"', page))
     with pytest.raises(ResultPageError, match="no intact proof"):
         verify(page[:-200])
 
@@ -166,7 +166,7 @@ def test_recorded_pages_verify_forever(path):
 
 
 def test_every_kind_of_query_has_a_recorded_page():
-    assert {path.stem.partition("-")[0] for path in PAGES if path.parent.name == "1"} == set(get_args(Kind))
+    assert {path.stem.partition("-")[0] for path in PAGES} == set(get_args(Kind))
 
 
 def test_every_format_has_recorded_pages():
