@@ -10,8 +10,9 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.analytics.data.choices import option
-from node.tables import as_text
+from node.tables import as_text, plain
 from node.tables.compact_dates import times_of
+from node.tables.matching import name_words
 
 _PLAUSIBLE: Final = np.array(["1801-01-01", "2500-01-01"], "datetime64[D]").astype(np.float64)
 _EPOCHS: Final = np.array(["1899-12-30", "1899-12-31", "1900-01-01"], "datetime64[D]").astype(np.float64)
@@ -32,6 +33,13 @@ def day_numbers(cells: Any, codes: Sequence[str]) -> tuple[NDArray[np.float64], 
         is_coded |= matches.to_numpy(zero_copy_only=False)
         coded[code] = matches.true_count
     return np.where(is_coded, np.nan, days), np.flatnonzero(invalid.to_numpy(zero_copy_only=False) & ~is_coded), coded
+
+
+def has_dates(name: str, column: Any, is_typed: bool) -> bool:
+    """Whether a draft should declare a column as dates: it is empty and named like one, or `is_typed` and readable."""
+    if column.null_count == len(column):
+        return bool({"date", "dt", "datum", "dob", "dod"} & set(name_words(name)))
+    return is_typed and not len(day_numbers(plain(column.combine_chunks()), ())[1])
 
 
 def placeholder_problem(name: str, days: NDArray[np.float64]) -> list[str]:

@@ -19,11 +19,13 @@ from numpy.typing import NDArray
 from node.analytics.data.amending import cohort_name, describe_rare
 from node.analytics.data.choices import option
 from node.analytics.data.column_names import is_time
+from node.analytics.data.dates import has_dates
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
+    in_draft_order,
     in_r_order,
     is_marker,
     number_text,
@@ -146,6 +148,14 @@ def draft_plan(
 
 def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
     rows, table, entries = _read(source, read_as, lambda column: _exact(column, k, read_as.real_in(column.info.name)))
+    for name, entry in entries.items():
+        if (
+            entry.column is None
+            and name != SITE
+            and is_name(name)
+            and has_dates(name, table[name], entry.comment == DATE)
+        ):
+            entries[name] = _Entry(NumericColumn(date=True), "only derived columns can use it; remove it if none does")
     if (name := person_id_in(table)) and is_name(name):
         entries[name] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
     person = person_column_in(table)
@@ -376,7 +386,7 @@ def _undeclared_note(name: str, codes: Collection[str], k: int) -> str:
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
     common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
-    levels = _ordered(column, _pair(counts) or in_r_order(common))
+    levels = _ordered(column, _pair(counts) or in_draft_order(common))
     rare = [] if _pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
         return _Entry(None, "free text, or too many rare values")
@@ -397,7 +407,7 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))
     if rare:
-        every = _ordered(column, in_r_order(counts))
+        every = _ordered(column, in_draft_order(counts))
         notes.append(
             f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
             f"avoid an amendment by writing: levels = {json.dumps(every, ensure_ascii=False)}"

@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from node.analytics.errors import Blocked, InconsistentSumsError, Rule
+from node.analytics.spec.derived import with_dependents
 from node.analytics.spec.exclusions import DROPPED, UNINFORMATIVE, Exclusion, filters
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
@@ -60,7 +61,12 @@ class Census:
                 exclusions.append({"reason": reason, "subject": subject, "rows": None if is_hidden else count})
         empty = [name for name, has_rows in zip(analysis.sites, by_site, strict=True) if not has_rows]
         plan = analysis.plan
-        opened = {name: plan.categorical(name).levels for name in plan.open_columns if name in analysis.query.columns}
+        names = with_dependents(plan, plan.open_columns).difference(analysis.query.computed_columns)
+        opened = {
+            name: analysis.levels(name)
+            for name in plan.columns
+            if name in names and name in analysis.query.columns and not analysis.is_numeric(name)
+        }
         return {
             # A saved page has only the plan as it was proposed.
             **({"open_levels": opened} if opened else {}),

@@ -9,6 +9,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.reports.format1.build import ENVELOPE, MALFORMED, _describe_cohort, _exclusions
 from node.analytics.reports.format1.descriptive import count_or_hidden
 from node.analytics.reports.format1.report import Report
+from node.analytics.reports.format4.definitions import definitions
 from node.analytics.reports.format4.inputs import Analysis, Result, Validate
 
 _ADDED: Final = ("exclusions", "has_empty_site", "empty_sites")
@@ -48,7 +49,12 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
             "may have sent false sums; run the query again"
         ) from error
     json = envelope | report.json | {"warnings": list(warnings)}
-    return replace(report, facts=(*facts, *report.facts, *_checkboxes(analysis)), warnings=warnings, json=json)
+    return replace(
+        report,
+        facts=(*facts, *report.facts, *_checkboxes(analysis), *definitions(analysis)),
+        warnings=warnings,
+        json=json,
+    )
 
 
 def _with_open_levels(result: Result, analysis: Analysis) -> Analysis:

@@ -21,6 +21,7 @@ from node.analytics.reports.build import build_report
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import decode_plan, encode_plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, encode_recipe
@@ -307,3 +308,34 @@ def test_study_file_declares_derived_columns_and_survives_a_round_trip(tmp_path)
     assert encode_plan(read_study_file(path).plan) == encode_plan(study.plan)
     assert (study.plan.columns["band"].levels[0], study.plan.columns["years"].time_grid) == ("(60, Inf]", (1, 2, 3))
     assert fit_to_data(study.plan, source)[0].columns["years"].cuts
+
+
+def test_levels_that_owners_add_reach_derived_columns():
+    plan = parse_plan(EXACT.model_dump() | {"columns": {"x": NUMBER, "g": levels("a", "c") | {"open": True}}})
+
+    completed = with_added_levels(amend(plan, derive=["new = ifelse(x > 1, g, 'z')"]), [("g", "b")])
+
+    assert completed.columns["new"].levels == tuple("abcz")
+
+
+def test_an_exact_draft_declares_dates_even_if_this_site_has_few():
+    days = [f"2020-01-{day:02}" for day in range(1, 21)]
+    columns = {"x": [0.5, 1.5] * 10, "entry": days, "relapse": [days[0], *[None] * 19], "death.dt": [None] * 20}
+
+    plan = draft_plan(table(columns | {"other": [None] * 20}), disclosure="exact").plan
+
+    assert [name for name in plan.columns if plan.is_date(name)] == ["entry", "relapse", "death.dt"]
+    assert "other" not in plan.columns
+
+
+@pytest.mark.parametrize(
+    "ranges",
+    [
+        ("<=20", "20-50", ">50"),
+        ("<40", "40-59", "60+", "Unknown"),
+        ("under 5 y", "5 to 14 y", "15+ y"),
+        ("0", "1-9", ">=10"),
+    ],
+)
+def test_drafts_list_ranges_in_ascending_order(ranges):
+    assert draft_plan(table({"size": ranges * 10})).plan.columns["size"].levels == ranges
