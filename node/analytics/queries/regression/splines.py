@@ -33,4 +33,4 @@ def _b_splines(values: Array, knots: Array, derivative: int) -> Array:
             basis = (values - starts[:-1]) * scaled[:-1] + (ends[1:] - values) * scaled[1:]
         else:
             basis = degree * (scaled[:-1] - scaled[1:])
-    return basis
+    return np.asarray(basis)

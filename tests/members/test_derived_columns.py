@@ -1,0 +1,38 @@
+"""Derived columns and expressions on members' daemons."""
+
+import asyncio
+
+import pytest
+
+from node.analytics.data.amending import amend
+from node.analytics.spec.formula.models import glm_query
+from node.analytics.spec.plan import parse_plan
+from node.analytics.spec.recipe import encode_recipe
+from node.documents.result_page import verify_page
+from tests.members.test_web_studies import write_genesis
+from tests.tools.sharing import client
+from tests.tools.study_cluster import PLAN, study_cluster
+
+pytestmark = pytest.mark.slow
+
+
+async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiable_spline(tmp_path):
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as m1:
+        write_genesis(net.cluster)
+        await net.start()
+        spline = glm_query("score ~ ns(age, knots = 50)", parse_plan(PLAN))
+
+        refused = await net.ended(await net.ask(name="glm", recipe=encode_recipe(spline, 2)))
+        outcome = await m1.studies.amend(derive=["old = age >= 50"], disclosure="exact")
+        net.id = bytes.fromhex(outcome.id)
+        net.plans[net.id] = amend(parse_plan(PLAN), derive=["old = age >= 50"], disclosure="exact"), net.owners
+        await net.cluster.until_height(outcome.height, 30)
+        for org in net.owners:
+            await net.approve(org, "", choices={"accept_exact": True})
+        fit = await m1.stats.glm("I(score > 0) ~ ns(age, knots = 55)", family="binomial", where=["old == TRUE"])
+        await asyncio.to_thread(fit.save, tmp_path / "fit.html")
+
+        assert "needs an exact study" in refused["reason"]
+        assert "Amended column old: derived as age >= 50; levels FALSE, TRUE" in outcome.notes
+        assert (fit.json["rows"], fit.json["terms"][2]["name"]) == (70, "ns(age, knots = 55)2")
+        assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
