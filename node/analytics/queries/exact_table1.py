@@ -116,15 +116,13 @@ def _hide(cells: Counts, k: int) -> Flags:
     """
     hidden, is_large = is_small(cells, k), cells.sum(axis=0) >= k
     while True:
-        lines = [np.s_[:, at] for at in np.flatnonzero(is_large & (hidden.sum(axis=0) == 1))]
-        lines += [np.s_[at, :] for at in np.flatnonzero((hidden.sum(axis=1) == 1) & hidden[:, is_large].any(axis=1))]
-        eligible = np.zeros_like(hidden)
-        for line in lines:
-            eligible[line] = (cells[line] > 0) & ~hidden[line]
+        columns = is_large & (hidden.sum(axis=0) == 1)
+        rows = (hidden.sum(axis=1) == 1) & hidden[:, is_large].any(axis=1)
+        eligible = np.logical_or.outer(rows, columns) & (cells > 0) & ~hidden
         if not eligible.any():
             return hidden
         # Prefer a cell whose row and column both have a hidden one already, and then the smallest.
-        is_new = ~(hidden.any(axis=1)[:, None] & hidden.any(axis=0))
+        is_new = ~np.logical_and.outer(hidden.any(axis=1), hidden.any(axis=0))
         hidden.flat[np.lexsort((cells.ravel(), is_new.ravel(), ~eligible.ravel()))[0]] = True
 
 

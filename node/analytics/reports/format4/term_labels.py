@@ -3,9 +3,9 @@
 import re
 from dataclasses import replace
 
-from node.analytics.reports.format1.inputs import quote
+from node.analytics.reports.format1.inputs import Variable, quote
 from node.analytics.reports.format1.report import Forest
-from node.analytics.reports.format4.inputs import Analysis, Cox, Glm, Plan, Result, Variable
+from node.analytics.reports.format4.inputs import Analysis, Cox, Glm, Plan, Result
 
 
 def coefficient_labels(result: Result, analysis: Analysis) -> dict[str, str]:
