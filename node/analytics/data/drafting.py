@@ -156,8 +156,8 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
             and has_dates(name, table[name], entry.comment == DATE)
         ):
             entries[name] = _Entry(NumericColumn(date=True), "only derived columns can use it; remove it if none does")
-    if (name := person_id_in(table)) and is_name(name):
-        entries[name] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
+    if (ids := person_id_in(table)) and is_name(ids):
+        entries[ids] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
     person = person_column_in(table)
     return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
 

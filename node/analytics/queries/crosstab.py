@@ -5,7 +5,7 @@ import numpy as np
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.independence import chi_square, fisher
 from node.analytics.queries.rules import cell_counts, check_merging
-from node.analytics.queries.suppression import choose_hidden
+from node.analytics.queries.suppression import choose_hidden, printable
 from node.analytics.queries.tables import SUMS_MAX, TableSpec, sum_tables, table_sizes, unit_name
 from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.plan import SITE
@@ -62,9 +62,9 @@ class CrosstabProcedure(Procedure):
             "column": column,
             "row_levels": [self.analysis.levels(row)[at] for at in rows],
             "column_levels": [self.analysis.levels(column)[at] for at in columns],
-            "counts": np.where(hidden, None, cells).tolist(),
-            "row_totals": np.where(hidden_rows, None, cells.sum(axis=1)).tolist(),
-            "column_totals": np.where(hidden_columns, None, cells.sum(axis=0)).tolist(),
+            "counts": printable(cells, hidden),
+            "row_totals": printable(cells.sum(axis=1), hidden_rows),
+            "column_totals": printable(cells.sum(axis=0), hidden_columns),
             "merged": False,
         }
         return result | {"chi_square": chi_square(cells), "fisher": fisher(cells)} if hidden.any() else result

@@ -12,6 +12,7 @@ from node.analytics.queries.suppression import (
     choose_merged,
     choose_removed_edges,
     edges_beside_small_bins,
+    printable,
     units,
 )
 from node.analytics.queries.tables import CELLS_MAX, unit_name
@@ -69,7 +70,7 @@ class HistogramProcedure(Procedure):
         # The number of rows would give the hidden counts away.
         if is_small(cells[hidden].sum(), k):
             hidden.flat[np.where(cells >= k, cells, cells.max() + 1).argmin()] = True
-        printed = np.where(hidden, None, cells).T.tolist()
+        printed = printable(cells.T, hidden.T)
         groups = [{"name": self._groups[at], "counts": printed[at]} for at in np.flatnonzero(cells.any(axis=0))]
         query = self._query
         return {"column": query.column, "by": query.by, "cuts": list(self._cuts), "groups": groups, "merged": False}

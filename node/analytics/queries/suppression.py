@@ -11,7 +11,7 @@ merge a superset of the levels. Without `by_order`, as in query version 1, the p
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -98,6 +98,11 @@ def choose_hidden(cells: Counts, k: int) -> tuple[Flags, Flags, Flags]:
         small = is_small(margin, k)
         totals.append(small | _smallest(margin, in_block & ~small) if is_small(margin[small].sum(), k) else small)
     return pattern.hidden(), totals[0], totals[1]
+
+
+def printable(cells: Counts, hidden: Flags) -> Any:
+    """The counts as nested lists, with None for the hidden ones."""
+    return np.where(hidden, np.array(None), cells).tolist()
 
 
 def choose_removed_edges(cells: Counts, k: int) -> Flags:

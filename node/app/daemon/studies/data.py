@@ -87,8 +87,8 @@ class StudyData:
             plan = plan_of(study)
         except AnalyticsError as error:
             return str(error)
-        if why := plan.why_too_new(protocol.in_force(self._state)):
-            return why
+        if too_new := plan.why_too_new(protocol.in_force(self._state)):
+            return too_new
         sites, is_exact = len(study.terms.owners), plan.disclosure == "exact"
         if violations := self._egress.study_violations(plan.k, sites, values, is_exact=is_exact):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
