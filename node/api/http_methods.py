@@ -48,7 +48,7 @@ class Method:
 
 
 def _query(summary: str, required: Mapping[str, Any], **optional: Any) -> Method:
-    common = {"study": StudyId, "cohort": Text | None, "wait_s": WaitS}
+    common = {"study": StudyId, "cohort": Text | None, "where": Texts | Text, "wait_s": WaitS}
     return Method(summary, shapes.StatsResult, required, {**optional, **common})
 
 
@@ -64,17 +64,24 @@ _STUDY_DATA = {
     **_DATA,
     **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
     "trim_cohorts": bool | None,
+    "accept_exact": bool,
 }
 _AMENDMENTS = {
     "study": StudyId,
     "text": StudyText,
     **dict.fromkeys(("without", "where", "complete", "levels", "numeric", "missing"), Texts),
-    **dict.fromkeys(("cuts", "time_grids", "exposures"), Texts),
+    **dict.fromkeys(("cuts", "time_grids", "exposures", "derive", "dates"), Texts),
     "cohort": Text | None,
     "k": Number | None,
+    "disclosure": Text | None,
 }
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
-_REFERENCES = dict[Text, Level] | None
+_MODEL_OPTIONS: dict[str, Any] = {
+    "ref": dict[Text, Level] | None,
+    **dict.fromkeys(("weights", "ipw"), Text | None),
+    "contrasts": Texts | Text,
+    **dict.fromkeys(("robust", "anova", "meta_analysis"), bool),
+}
 
 METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
@@ -92,25 +99,34 @@ METHODS: Final[Mapping[str, Method]] = {
     "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),
     "studies.withdraw": Method("End a study.", shapes.Outcome, _STUDY, {"why": Text, "allow_without_me": bool}),
     "stats.count": _query("Count the rows.", {}),
-    "stats.table1": _query("Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None),
+    "stats.table1": _query(
+        "Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None, tests=bool
+    ),
+    "stats.correlation": _query("Correlate numeric columns.", {}, variables=Texts | Text),
     "stats.crosstab": _query("Cross-tabulate two categorical columns.", {"row": Text, "column": Text}),
     "stats.histogram": _query("Count a column's values between its cut points.", {"column": Text}, by=Text | None),
     "stats.glm": _query(
         "Fit a generalized linear model, such as `disease ~ age + sex`.",
         {"formula": Text},
         family=Literal["gaussian", "binomial", "poisson"],
-        robust=bool,
-        ref=_REFERENCES,
+        **_MODEL_OPTIONS,
     ),
     "stats.km": _query(
-        "Estimate Kaplan-Meier curves.", {"time": Text, "event": Text}, by=Text | None, event_level=Level | None
+        "Estimate Kaplan-Meier curves.",
+        {"time": Text, "event": Text},
+        by=Text | None,
+        event_level=Level | None,
+        at=list[float] | float,
+        competing=bool,
+        censor_level=Level | None,
     ),
     "stats.cox": _query(
         "Fit a Cox model, such as `Surv(time, status) ~ age`.",
         {"formula": Text},
         ties=Literal["efron", "breslow"],
         event_level=Level | None,
-        ref=_REFERENCES,
+        ph_test=bool,
+        **_MODEL_OPTIONS,
     ),
     "stats.validate": Method(
         "Validate a job's model.", shapes.StatsResult, {"model": Id}, {"study": StudyId, "wait_s": WaitS}

@@ -1,14 +1,15 @@
-"""The eight statistical queries, which run in a study or on a local file."""
+"""The statistical queries, which run in a study or on a local file."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
-from node.api.query_requests import QueryRequest, columns, formula_columns
+from node.api.errors import InvalidArgument
+from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
 from node.api.stats_result import StatsResult
 
 
@@ -21,32 +22,65 @@ class Queries(ABC):
     @abstractmethod
     async def _validate(self, model: Path | str, study: str) -> StatsResult: ...
 
-    async def count(self, *, study: str = "", cohort: str | None = None) -> StatsResult:
+    async def count(self, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()) -> StatsResult:
         """Count the rows."""
-        return await self._run(QueryRequest(lambda _: Count(), columns()), study, cohort)
+        return await self._run(QueryRequest(lambda _: Count(), columns()).filtered(where), study, cohort)
 
     async def table1(
-        self, variables: Sequence[str] = (), *, by: str | None = None, study: str = "", cohort: str | None = None
+        self,
+        variables: Sequence[str] = (),
+        *,
+        by: str | None = None,
+        tests: bool = False,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
-        """Describe a list of columns, or all of them, overall and for each level of `by`."""
+        """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares."""
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
         def build(plan: Plan) -> Table1:
-            return Table1(variables=names or tuple(name for name in plan.columns if name != by), by=by)
+            return Table1(
+                variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
+                by=by,
+                tests=tests,
+            )
 
-        return await self._run(QueryRequest(build, columns(*names, factors=[by])), study, cohort)
+        return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)
 
-    async def crosstab(self, row: str, column: str, *, study: str = "", cohort: str | None = None) -> StatsResult:
+    async def correlation(
+        self, variables: Sequence[str] = (), *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+    ) -> StatsResult:
+        """Correlate a list of numeric columns, or all of them, in the rows that have them all. Needs an exact study."""
+        names = (variables,) if isinstance(variables, str) else tuple(variables)
+
+        def build(plan: Plan) -> Correlation:
+            chosen = names or tuple(name for name in plan.columns if is_number(plan, name))
+            if len(chosen) < 2:
+                raise InvalidArgument("a correlation needs at least two numeric columns: name them")
+            return Correlation(variables=chosen)
+
+        return await self._run(QueryRequest(build, columns(*names)).filtered(where), study, cohort)
+
+    async def crosstab(
+        self, row: str, column: str, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+    ) -> StatsResult:
         """Cross-tabulate two categorical columns, and test their independence."""
         request = QueryRequest(lambda _: Crosstab(row=row, column=column), columns(factors=[row, column]))
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def histogram(
-        self, column: str, *, by: str | None = None, study: str = "", cohort: str | None = None
+        self,
+        column: str,
+        *,
+        by: str | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Count a numeric column's values between its cut points."""
         request = QueryRequest(lambda _: Histogram(column=column, by=by), columns(column, factors=[by]))
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def glm(
         self,
@@ -54,26 +88,44 @@ class Queries(ABC):
         *,
         family: str = "gaussian",
         robust: bool = False,
+        weights: str | None = None,
+        ipw: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        meta_analysis: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Fit a generalized linear model. Check `json["converged"]`.
 
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
             family: `gaussian`, `binomial` or `poisson`.
-            robust: Whether to report sandwich standard errors (HC0).
+            robust: Whether to report sandwich standard errors (HC0). `cluster(id)` in the formula implies them.
+            weights: A column with each row's weight.
+            ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
+            contrasts: Linear combinations of coefficients to estimate, such as `armb - armc`.
+            anova: Whether to test each term as a whole.
+            meta_analysis: Whether to fit the model at each site too, and pool those estimates.
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
+            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
         """
         references = _as_text(ref)
-        request = QueryRequest(
+        request = model_request(
+            formula,
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
             formula_columns(formula, references, is_binary=family == "binomial"),
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrasts,
+            anova=anova,
+            meta_analysis=meta_analysis,
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def km(
         self,
@@ -82,15 +134,42 @@ class Queries(ABC):
         *,
         by: str | None = None,
         event_level: str | None = None,
+        at: Sequence[float] = (),
+        competing: bool = False,
+        censor_level: str | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
-        """Estimate Kaplan-Meier curves. `event_level` is the level of `event` that is one; by default, the second."""
+        """Estimate Kaplan-Meier curves, or cumulative incidences with competing risks.
+
+        Args:
+            time: The column with the time to the event or to censoring.
+            event: The column with the status at that time.
+            by: The column whose levels each get a curve.
+            event_level: The level of `event` that is an event. By default, the second of two.
+            at: The times at which to state the curves, in `json["at"]`.
+            competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
+                show. Only for exact studies and local files.
+            censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
+            study: The study's id, or a prefix.
+            cohort: The name of one of the study's cohorts.
+            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
+        """
+        times = (at,) if isinstance(at, int | float | str) else tuple(at)
         request = QueryRequest(
-            lambda _: KaplanMeier(time=time, event=event, by=by, event_level=_level(event_level)),
+            lambda _: KaplanMeier(
+                time=time,
+                event=event,
+                by=by,
+                event_level=_level(event_level),
+                at=times,
+                competing=competing,
+                censor_level=_level(censor_level),
+            ),
             columns(time, factors=[event, by]),
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def cox(
         self,
@@ -98,21 +177,37 @@ class Queries(ABC):
         *,
         ties: str = "efron",
         event_level: str | None = None,
+        robust: bool = False,
+        weights: str | None = None,
+        ipw: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        meta_analysis: bool = False,
+        ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
+        where: Sequence[str] = (),
     ) -> StatsResult:
         """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
 
         `ties` is `efron` or `breslow`. `event_level` names the event if the formula doesn't; by default, it is the
-        second of two levels.
+        second of two levels. `ph_test` adds a test of proportional hazards. The other arguments are as in `glm`.
         """
         references = _as_text(ref)
-        request = QueryRequest(
+        request = model_request(
+            formula,
             lambda plan: cox_query(formula, plan, ties=ties, event_level=_level(event_level), references=references),
             formula_columns(formula, references),
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrasts,
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ph_test=ph_test,
         )
-        return await self._run(request, study, cohort)
+        return await self._run(request.filtered(where), study, cohort)
 
     async def validate(self, model: Path | str, *, study: str = "") -> StatsResult:
         """Validate a training job's model on the sites' held-out rows. On a local file, `model` may also be a file."""

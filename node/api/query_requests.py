@@ -1,10 +1,14 @@
 """An analyst's request, before it is bound to the plan of a study or of a local file."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Any
 
 from pydantic import ValidationError
 
+from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.events import require_clear_event
+from node.analytics.spec.formula.models import with_options
 from node.analytics.spec.formula.syntax import parse_formula
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
@@ -21,13 +25,43 @@ class QueryRequest:
 
     build: Callable[[Plan], Query]
     uses: Uses
+    where: tuple[str, ...] = ()
+    cluster: Callable[[Sequence[str]], str | None] = lambda _: None
+    """Given a file's column names: the one in `cluster()`."""
+
+    def filtered(self, where: Sequence[str]) -> "QueryRequest":
+        """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
+        texts = (where,) if isinstance(where, str) else tuple(where)
+        tested = {name: False for text in texts for name in parse_condition(text).columns}
+        return replace(self, uses=lambda names: {**tested, **self.uses(names)}, where=texts)
 
     def query(self, plan: Plan) -> Query:
         """Raises `AnalyticsError` and `InvalidArgument`."""
         try:
-            return self.build(plan)
+            query = self.build(plan)
+            require_clear_event(plan, query)
+            return query.model_validate({**dict(query), "where": self.where}) if self.where else query
         except ValidationError as error:
             raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
+
+
+def model_request(
+    formula: str, build: Callable[[Plan], Any], uses: Uses, *, weights: str | None, ipw: str | None, **options: Any
+) -> QueryRequest:
+    """The request for a regression, with the options that `with_options` takes."""
+    if isinstance(options["contrasts"], str):
+        options["contrasts"] = [options["contrasts"]]
+
+    def all_uses(names: Sequence[str]) -> dict[str, bool]:
+        parts = [uses(names), {} if weights is None else {weights: False}]
+        parts += [] if ipw is None else [formula_columns(ipw, {}, is_binary=True)(names)]
+        return {name: any(part.get(name) for part in parts) for each in parts for name in each}
+
+    return QueryRequest(
+        lambda plan: with_options(build(plan), plan, weights=weights, ipw=ipw, **options),
+        all_uses,
+        cluster=lambda names: parse_formula(formula, names).cluster,
+    )
 
 
 def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
@@ -50,6 +84,9 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
             *(response if is_binary or parsed.event_level else ()),
         ]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
-        return dict.fromkeys(others, False) | dict.fromkeys(factors, True)
+        others += [name for node in parsed.expressions.values() for name in node.columns]
+        others += filter(None, [parsed.exposure])
+        used = dict.fromkeys(others, False) | dict.fromkeys(factors, True)
+        return {name: is_factor for name, is_factor in used.items() if name not in parsed.expressions}
 
     return uses

@@ -46,8 +46,8 @@ class Stats(Queries):
     """Federated statistics: see docs/statistics.md. A query waits for its result.
 
     `study` is an id or a prefix, and defaults to the only study that this member can query. `cohort` names one of its
-    cohorts, and defaults to the query's complete cases. A query raises `QueryBlocked` if a disclosure rule stops it,
-    and `QueryFailed` if it ends for another reason.
+    cohorts, and defaults to the query's complete cases. In an exact study, `where` filters the rows. A query raises
+    `QueryBlocked` if a disclosure rule stops it, and `QueryFailed` if it ends for another reason.
 
     Example::
 
@@ -65,13 +65,19 @@ class Stats(Queries):
         return Stats(self._session, wait_s)
 
     def on_file(
-        self, data: Path | str, *, read_as: Sequence[str] = (), missing: Sequence[str] = (), real: Sequence[str] = ()
+        self,
+        data: Path | str,
+        *,
+        read_as: Sequence[str] = (),
+        missing: Sequence[str] = (),
+        real: Sequence[str] = (),
+        derive: Sequence[str] = (),
     ) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
         from node.api.local_stats import LocalStats
 
-        return LocalStats(self._session, Path(data), read_as, missing, real)
+        return LocalStats(self._session, Path(data), read_as, missing, real, derive)
 
     async def list(self, study: str = "") -> builtins.list[QuerySummary]:
         """List a study's most recent queries, newest first."""
@@ -110,7 +116,8 @@ class Stats(Queries):
         plan = plan_of(details)
         query = await run_in_thread(lambda: request.query(plan))
         incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
-        cohort = choose_cohort(plan, query.complete_columns, incomplete, cohort)
+        # In an exact study, the sites exclude the rows with missing values.
+        cohort = choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), cohort)
         return await self._ask(details, plan, query.model_copy(update={"cohort": cohort}))
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:

@@ -11,13 +11,15 @@ from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
+from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.common.units import counted
 from node.operator.actor import caller
 
 _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")
-_OPTIONS = ("time", "event", "event_level", "by", "family", "ties", "cohort")
+_OPTIONS = ("time", "event", "event_level", "censor_level", "by", "family", "ties", "weights", "cohort")
+_FLAGS = ("competing", "robust", "anova", "meta_analysis", "ph_test")
 _HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
@@ -37,6 +39,7 @@ RISKS = (
     "It can also send false counts to pass the rules on pooled rows.",
 )
 """The dashboard translates these."""
+WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."
 
 
 def query_text(fields: Mapping[str, Any] | None) -> str:
@@ -54,8 +57,12 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
         words.append(query.formula)
         given = {name: value for name, value in given.items() if name not in ("time", "event", "event_level")}
         words += [word for name, level in query.references.items() for word in ("--ref", f"{name}={level}")]
+        words += [] if query.ipw is None else ["--ipw", query.ipw.formula]
+        words += [word for text in query.contrasts for word in ("--contrast", text)]
     words += [word for name in _OPTIONS if name in given for word in (f"--{name.replace('_', '-')}", given[name])]
-    return shlex.join([*words, *(["--robust"] if given.get("robust") else [])])
+    words += ["--at", ",".join(f"{time:.15g}" for time in given["at"])] if "at" in given else []
+    words += [word for text in query.where for word in ("--where", text)]
+    return shlex.join([*words, *(f"--{name.replace('_', '-')}" for name in _FLAGS if name in given)])
 
 
 def state_text(state: str, reason: str) -> str:
@@ -68,7 +75,7 @@ def state_text(state: str, reason: str) -> str:
 def term_rows(study: Study) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values."""
     plan = study["plan"] or {}
-    cells = "at each site" if plan.get("per_site_rules") else "on the sum"
+    cells = "at each site" if plan.get("per_site_rules") and not _is_exact(study) else "on the sum"
     rows = [
         ("id", study["id"]),
         ("purpose", study["purpose"]),
@@ -83,6 +90,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
         ("expires", iso(study["expires_ms"])),
+        ("disclosure", "exact: the analysts could compute individual values" if _is_exact(study) else ""),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan else ""),
     ]
     return [(label, text) for label, text in rows if text]
@@ -95,11 +103,13 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     lines = [
         f"Your daemon will answer up to {count} queries from {', '.join(study['analysts'])} without asking. "
         f"To end that, {end}",
-        *RISKS,
+        *(EXACT_RISKS if _is_exact(study) else RISKS),
     ]
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
-    if len(study["owners"]) > 1:
+    if len(study["owners"]) > 1 and _is_exact(study):
+        lines.append(WITHOUT_EXACT)
+    elif len(study["owners"]) > 1:
         lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN)
     return lines
 
@@ -111,6 +121,10 @@ def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
     labels += tuple(label for label, _ in about_rows(old.get("about", {}) | new.get("about", {})))
     texts = ((label, before.get(label, "none"), after.get(label, "none")) for label in labels)
     return [(label, f"{text} (was: {earlier})") for label, earlier, text in texts if earlier != text]
+
+
+def _is_exact(study: Study) -> bool:
+    return (study["plan"] or {}).get("disclosure") == "exact"
 
 
 def _owner(study: Study, org: str) -> str:

@@ -11,6 +11,25 @@ from node.api import Member, QueryBlocked, QueryFailed
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_text, sanitize
 from node.cli.common import Comment, call_member, publish
 from node.cli.draft_options import ReadAs
+from node.cli.stats_options import (
+    Anova,
+    By,
+    Cohort,
+    Contrast,
+    Data,
+    Derive,
+    Ipw,
+    MetaAnalysis,
+    Missing,
+    Out,
+    QueryId,
+    Real,
+    Ref,
+    Robust,
+    Study,
+    Weights,
+    Where,
+)
 
 if TYPE_CHECKING:
     # For annotations only: they load numpy.
@@ -24,36 +43,6 @@ commands = typer.Typer(
     Queries run in a study: see `lepton study`. To try one on your own file, without a network, add `--data FILE`.""",
 )
 
-QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
-Study = Annotated[
-    str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
-]
-Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
-Data = Annotated[
-    Path | None,
-    typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
-]
-Missing = Annotated[
-    list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
-]
-Real = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
-    ),
-]
-Out = Annotated[
-    list[Path] | None,
-    typer.Option(
-        "--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."
-    ),
-]
-By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
-Ref = Annotated[
-    list[str] | None,
-    typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
-]
-
 
 @dataclass(frozen=True, slots=True)
 class _Source:
@@ -62,13 +51,20 @@ class _Source:
     data: Path | None
     missing: Sequence[str] | None
     real: Sequence[str] | None
+    derive: Sequence[str] | None
     read_as: Sequence[str] | None
 
     def queries(self, member: Member) -> "Queries":
         if self.data is not None:
             return member.stats.on_file(
-                self.data, read_as=self.read_as or (), missing=self.missing or (), real=self.real or ()
+                self.data,
+                read_as=self.read_as or (),
+                missing=self.missing or (),
+                real=self.real or (),
+                derive=self.derive or (),
             )
+        if self.derive:
+            raise CommandError("--derive applies only to --data; in a study, use `lepton study amend --derive`")
         if self.missing or self.real or self.read_as:
             raise CommandError(
                 "--missing, --real and --read-as apply only to --data; a study declares its missing codes"
@@ -81,9 +77,11 @@ def count(
     context: typer.Context,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -93,7 +91,11 @@ def count(
     Example: lepton stats count
     """
     _run(
-        context, _Source(data, missing, real, read_as), lambda stats: stats.count(study=study, cohort=cohort), out, json
+        context,
+        _Source(data, missing, real, derive, read_as),
+        lambda stats: stats.count(study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
     )
 
 
@@ -102,11 +104,14 @@ def table1(
     context: typer.Context,
     columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
     by: By = None,
+    tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -115,8 +120,37 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.table1(columns or (), by=by, study=study, cohort=cohort), out, json)
+    source = _Source(data, missing, real, derive, read_as)
+    _run(
+        context,
+        source,
+        lambda stats: stats.table1(columns or (), by=by, tests=tests, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
+
+
+@commands.command()
+def correlation(
+    context: typer.Context,
+    columns: Annotated[list[str] | None, typer.Argument(help="Numeric columns. Default: all.")] = None,
+    study: Study = "",
+    cohort: Cohort = None,
+    where: Where = None,
+    data: Data = None,
+    missing: Missing = None,
+    real: Real = None,
+    derive: Derive = None,
+    read_as: ReadAs = None,
+    out: Out = None,
+    json: Json = False,
+) -> None:
+    """Compute Pearson's correlations of the rows that are complete in all the columns. Needs an exact study.
+
+    Example: lepton stats correlation age cholesterol weight
+    """
+    source, names, rows = _Source(data, missing, real, derive, read_as), columns or (), where or ()
+    _run(context, source, lambda stats: stats.correlation(names, study=study, cohort=cohort, where=rows), out, json)
 
 
 @commands.command()
@@ -126,9 +160,11 @@ def crosstab(
     column: Annotated[str, typer.Argument(help="The one whose levels are the columns.")],
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -137,8 +173,14 @@ def crosstab(
 
     Example: lepton stats crosstab sex disease
     """
-    source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.crosstab(row, column, study=study, cohort=cohort), out, json)
+    source = _Source(data, missing, real, derive, read_as)
+    _run(
+        context,
+        source,
+        lambda stats: stats.crosstab(row, column, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -148,9 +190,11 @@ def histogram(
     by: By = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -159,8 +203,14 @@ def histogram(
 
     Example: lepton stats histogram age --by sex --out age.svg
     """
-    source = _Source(data, missing, real, read_as)
-    _run(context, source, lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort), out, json)
+    source = _Source(data, missing, real, derive, read_as)
+    _run(
+        context,
+        source,
+        lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort, where=where or ()),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -168,13 +218,20 @@ def glm(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
     family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
-    robust: Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")] = False,
+    robust: Robust = False,
+    weights: Weights = None,
+    ipw: Ipw = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    meta_analysis: MetaAnalysis = False,
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -185,9 +242,22 @@ def glm(
     """
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.glm(formula, family=family, robust=robust, ref=_references(ref), study=study, cohort=cohort)
+        return stats.glm(
+            formula,
+            family=family,
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrast or (),
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ref=_references(ref),
+            study=study,
+            cohort=cohort,
+            where=where or (),
+        )
 
-    _run(context, _Source(data, missing, real, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -199,24 +269,50 @@ def km(
     event_level: Annotated[
         str | None, typer.Option(help="The level of --event that is an event. Default: the second of two.")
     ] = None,
+    at: Annotated[
+        list[str] | None, typer.Option(metavar="TIMES", help="State the curves at these times, such as 365,1825.")
+    ] = None,
+    competing: Annotated[
+        bool, typer.Option("--competing", help="Estimate the cumulative incidence of each level of --event.")
+    ] = False,
+    censor_level: Annotated[
+        str | None, typer.Option(help="With --competing, the level that means censored, unless it is 0 or says so.")
+    ] = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
 ) -> None:
     """Estimate Kaplan-Meier curves and median survival, with a log-rank test.
 
-    Example: lepton stats km --time days --event died --by arm --out km.svg
+    Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
+    try:
+        times = [float(time) for text in at or () for time in text.split(",")]
+    except ValueError:
+        raise typer.BadParameter("write numbers in the unit of --time, such as 365,1825", param_hint="--at") from None
 
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.km(time, event, by=by, event_level=event_level, study=study, cohort=cohort)
+        return stats.km(
+            time,
+            event,
+            by=by,
+            event_level=event_level,
+            at=times,
+            competing=competing,
+            censor_level=censor_level,
+            study=study,
+            cohort=cohort,
+            where=where or (),
+        )
 
-    _run(context, _Source(data, missing, real, read_as), estimate, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), estimate, out, json)
 
 
 @commands.command()
@@ -227,12 +323,21 @@ def cox(
     event_level: Annotated[
         str | None, typer.Option(help="The event's level, as in Surv(time, status == 2). Default: the second of two.")
     ] = None,
+    robust: Robust = False,
+    weights: Weights = None,
+    ipw: Ipw = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    meta_analysis: MetaAnalysis = False,
+    ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
     study: Study = "",
     cohort: Cohort = None,
+    where: Where = None,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -243,9 +348,24 @@ def cox(
     """
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
-        return stats.cox(formula, ties=ties, event_level=event_level, ref=_references(ref), study=study, cohort=cohort)
+        return stats.cox(
+            formula,
+            ties=ties,
+            event_level=event_level,
+            robust=robust,
+            weights=weights,
+            ipw=ipw,
+            contrasts=contrast or (),
+            anova=anova,
+            meta_analysis=meta_analysis,
+            ph_test=ph_test,
+            ref=_references(ref),
+            study=study,
+            cohort=cohort,
+            where=where or (),
+        )
 
-    _run(context, _Source(data, missing, real, read_as), fit, out, json)
+    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -256,6 +376,7 @@ def validate(
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
+    derive: Derive = None,
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
@@ -264,7 +385,13 @@ def validate(
 
     Example: lepton stats validate 3f9a --out calibration.svg
     """
-    _run(context, _Source(data, missing, real, read_as), lambda stats: stats.validate(model, study=study), out, json)
+    _run(
+        context,
+        _Source(data, missing, real, derive, read_as),
+        lambda stats: stats.validate(model, study=study),
+        out,
+        json,
+    )
 
 
 @commands.command()
@@ -364,5 +491,5 @@ def _present(
     for path in out:
         result.save(path)
         print_note(f"Saved {path}")
-    if result.json.get("converged") is False:
+    if result.json.get("converged") is False and all(term["estimate"] is None for term in result.json["terms"]):
         raise CommandError("the model did not converge, so it has no estimates; see the warning above")

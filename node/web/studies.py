@@ -8,7 +8,7 @@ from markupsafe import Markup
 from starlette.requests import Request
 
 from node.analytics.reports.format1.numbers import plain
-from node.analytics.reports.format1.render.page import body
+from node.analytics.reports.format4.render.page import body
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
 from node.api import Member
 from node.api.shapes import Study
@@ -78,11 +78,18 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
 
 
 def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
+    yield from filter(None, column.model_dump(include={"label", "unit"}).values())
+    if column.expression:
+        yield translate("derived as {expression}", expression=column.expression)
     if isinstance(column, CategoricalColumn):
         yield ", ".join(column.levels)
+        if column.open:
+            yield translate("approvals add levels")
         if column.checkbox:
             yield translate("an empty cell means no")
     else:
+        if column.date:
+            yield translate("dates, only for derived columns")
         if column.resolution is not None:
             yield translate("resolution {step}", step=plain(column.resolution))
         if column.cuts:
@@ -93,5 +100,7 @@ def _describe(column: NumericColumn | CategoricalColumn, translate: Translations
             yield translate("time grid {values}", values=", ".join(points))
         if column.exposure:
             yield translate("exposure")
+        if column.identifier:
+            yield translate("an identifier, only for cluster()")
     if column.missing:
         yield translate("missing codes {values}", values=", ".join(column.missing))

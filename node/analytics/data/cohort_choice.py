@@ -6,7 +6,7 @@ from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import SITE, Cohort, Plan
+from node.analytics.spec.plan import Cohort, Plan
 
 
 def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str], requested: str | None = None) -> str:
@@ -63,11 +63,11 @@ def unneeded_columns(
 
 def complete_in(cohort: Cohort) -> set[str]:
     """The columns in which a cohort has no missing values."""
-    return {*cohort.complete, *(name for text in cohort.where for name in parse_condition(text).columns)}
+    return {*cohort.complete, *(name for text in cohort.where for name in parse_condition(text).complete_columns)}
 
 
 def _needed(plan: Plan, columns: Sequence[str], incomplete: Collection[str]) -> tuple[str, ...]:
-    return tuple(name for name in dict.fromkeys(columns) if name != SITE and plan.column(name) and name in incomplete)
+    return tuple(name for name in dict.fromkeys(columns) if name in incomplete and plan.column(name))
 
 
 def _amendment(where: Sequence[str], complete: Sequence[str]) -> str:

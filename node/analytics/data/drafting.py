@@ -1,10 +1,10 @@
 """Drafts a plan from one site's rows.
 
-The plan goes on the ledger, so neither it nor its comments have a level with fewer than k rows, a minimum or a maximum.
+The plan goes on the ledger, so neither it nor its comments have a minimum or a maximum.
+Only an exact study lists levels with fewer than k rows.
 """
 
 import json
-import re
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -16,13 +16,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.amending import cohort_name
+from node.analytics.data.amending import cohort_name, describe_rare
 from node.analytics.data.choices import option
-from node.analytics.data.grids import cut_points, time_grid
+from node.analytics.data.column_names import is_time
+from node.analytics.data.dates import has_dates
+from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
+    in_draft_order,
     in_r_order,
     is_marker,
     number_text,
@@ -30,6 +33,7 @@ from node.analytics.data.values import (
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import (
@@ -38,10 +42,8 @@ from node.analytics.spec.plan import (
     COLUMNS_MAX,
     K_DEFAULT,
     LEVELS_MAX,
-    MAGNITUDE_MAX,
     SITE,
     SITE_IS_RESERVED,
-    TIME_GRID_MAX,
     CategoricalColumn,
     Cohort,
     NumericColumn,
@@ -66,7 +68,7 @@ from node.tables.matcher import cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
-from node.tables.persons import person_column_in
+from node.tables.persons import person_column_in, person_id_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
@@ -81,20 +83,10 @@ SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
 
-_DATE = "a date; compute a duration or an age from it"
+DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
 _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
 """Knowing one of these levels implies the other, so listing both reveals nothing."""
-_UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
-_TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}
-_TIME_WORDS |= {"os", "pfs", "dfs", "rfs", "tte", "tstart", "tstop", "rfstime"}
-_TIME_COMPOUND = re.compile(
-    "time(?!(s|d|r|rs|ly|out|line|liness|zone|stamp|point|slot|ofday)$).+|(surv|event|death|obs|cens|fup?|followup)time"
-)
-"""Names without separators, such as `timedth` and `survtime`."""
 _EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "censor", "censored", "cens", "relapse"})
-_WINDOW = re.compile(r"[0-9][ _]?(day|week|month|year|yr)", re.IGNORECASE)
-"""As in `deaths_30_days`, which is not a time."""
-_TIME_NAMES = frozenset({"t", "start", "stop", "entry", "exit"})
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
 
 
@@ -136,8 +128,12 @@ class _Column:
     """See `Rows.nonresponses`."""
 
 
-def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT) -> Draft:
+def draft_plan(
+    source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DEFAULT, *, disclosure: str = "guarded"
+) -> Draft:
     """Draft the plan of a study. Raises `TableError` and `AnalyticsError`."""
+    if parse_plan({"disclosure": disclosure, "columns": {}, "cohorts": {ALL: {}}}).disclosure == "exact":
+        return _exact_draft(source, read_as, k)
     rows, table, entries = _read(source, read_as, lambda column: _shared(column, k, read_as.real_in(column.info.name)))
     times = [
         name for name, entry in entries.items() if isinstance(entry.column, NumericColumn) and entry.column.time_grid
@@ -148,6 +144,43 @@ def draft_plan(source: TableSource, read_as: ReadAs = AUTO_DETECT, k: int = K_DE
     return _draft(
         source, entries, _cohorts(entries, rows.count), k, (*rows.notes, *person_notes(person_column_in(table), k))
     )
+
+
+def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
+    rows, table, entries = _read(source, read_as, lambda column: _exact(column, k, read_as.real_in(column.info.name)))
+    for name, entry in entries.items():
+        if (
+            entry.column is None
+            and name != SITE
+            and is_name(name)
+            and has_dates(name, table[name], entry.comment == DATE)
+        ):
+            entries[name] = _Entry(NumericColumn(date=True), "only derived columns can use it; remove it if none does")
+    if (ids := person_id_in(table)) and is_name(ids):
+        entries[ids] = _Entry(NumericColumn(identifier=True), "only cluster() can use it; remove it if you don't")
+    person = person_column_in(table)
+    return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
+
+
+def _exact(summary: _Column, k: int, real: Collection[float]) -> _Entry:
+    """Other sites may have more decimals and other levels, and must fit the column without an amendment."""
+    entry, complete = _shared(summary, k, real), _shared(summary, 1, real)
+    if isinstance(column := complete.column, CategoricalColumn):
+        # Values that hardly repeat are free text or measurements.
+        is_factor = len(column.levels) <= min(SHARED_LEVELS_MAX, summary.counts.total() // 3)
+        has_codes = all(level.isdigit() and len(level) == 1 for level in column.levels)
+        if is_factor and (has_codes or not isinstance(entry.column, NumericColumn)):
+            rare = [level for level in column.levels if 0 < summary.counts[level] < k]
+            is_telling = rare and not has_codes and not _pair(column.levels)
+            entry = replace(complete, notes=[*complete.notes, *([describe_rare(rare, k)] if is_telling else [])])
+    if entry.column is None:
+        return entry
+    if isinstance(entry.column, NumericColumn):
+        changes: dict[str, Any] = {"resolution": None, "time_grid": (), "exposure": True}
+    else:
+        # In a well-known pair, a third value is more likely another coding.
+        changes = {"open": not _pair(entry.column.levels) and {*entry.column.levels} != {"1", "2"}}
+    return replace(entry, column=entry.column.model_copy(update=changes))
 
 
 def local_plan(
@@ -184,7 +217,12 @@ def _read(
 
 
 def _draft(
-    source: TableSource, entries: Mapping[str, _Entry], cohorts: Mapping[str, Cohort], k: int, notes: tuple[str, ...]
+    source: TableSource,
+    entries: Mapping[str, _Entry],
+    cohorts: Mapping[str, Cohort],
+    k: int,
+    notes: tuple[str, ...],
+    disclosure: str = "guarded",
 ) -> Draft:
     columns = {name: entry.column for name, entry in entries.items() if entry.column is not None}
     left_out = {name: entry.comment for name, entry in entries.items() if entry.column is None}
@@ -197,7 +235,7 @@ def _draft(
             "drop the others with `lepton data convert`"
         )
     return Draft(
-        parse_plan({"k": k, "columns": columns, "cohorts": cohorts}),
+        parse_plan({"disclosure": disclosure, "k": k, "columns": columns, "cohorts": cohorts}),
         {name: entries[name].comment for name in columns if entries[name].comment},
         left_out,
         (
@@ -214,7 +252,7 @@ def _why_unusable(name: str, cells: Any, arrow_type: str) -> str:
     if not is_name(name):
         return "its name is too long or has a control character; rename it"
     if arrow_type.startswith(("date", "time")):
-        return _DATE
+        return DATE
     if as_text(cells.drop_null()[:1]).null_count or cells.null_count == len(cells):
         return "it has no numbers or text here; declare it if other sites have it"
     return ""
@@ -248,31 +286,24 @@ def _local(column: _Column, is_factor: bool) -> _Entry:
             NumericColumn(
                 resolution=resolution_of(numbers),
                 cuts=cut_points(numbers, 1),
-                time_grid=_exact_times(numbers) or time_grid(numbers, 1),
                 exposure=True,
-            )
+                boundary_knots=value_range(numbers),
+            ),
+            DATE if date_layout(column.info, column.cells) else "",
         )
     if not counts or not all(map(is_name, counts)):
         return _Entry(None, f"it has more than {LEVELS_MAX} values, or free text")
-    levels = _pair(counts) or with_event_last(in_r_order(counts), column.info.value_labels)
+    levels = _ordered(column.info, _pair(counts) or in_r_order(counts))
     return _Entry(CategoricalColumn(levels=levels, missing=tuple(markers)))
-
-
-def _exact_times(numbers: NDArray[np.float64]) -> tuple[float, ...]:
-    """Every value, so that a curve steps as in R; none if there are too many, or if they cannot be times."""
-    times = np.unique(numbers[~np.isnan(numbers)])
-    return (
-        tuple(times.tolist()) if 0 < len(times) <= TIME_GRID_MAX and 0 <= times[0] <= times[-1] < MAGNITUDE_MAX else ()
-    )
 
 
 def _shared(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     column, cells, numbers = summary.info, summary.cells, summary.numbers
     texts, counts, markers = summary.texts, summary.counts, summary.markers
     if date_layout(column, cells):
-        return _Entry(None, _DATE)
+        return _Entry(None, DATE)
     # Days of follow-up are often all distinct.
-    may_identify = column.type != "number" and not _is_time(column.name)
+    may_identify = column.type != "number" and not is_time(column.name)
     if may_identify and _is_identifier(column, cells):
         return _Entry(None, "probably an identifier")
     # Words such as "unknown" may fill most of a column of measurements.
@@ -324,17 +355,17 @@ def _is_identifier(column: DraftColumn, cells: Any) -> bool:
 def _numeric(
     column: DraftColumn, numbers: NDArray[np.float64], texts: Counter[str], suspected: Mapping[str, int], k: int
 ) -> _Entry:
-    is_time = _is_time(column.name)
+    is_duration = is_time(column.name)
     words = {text: rows for text, rows in texts.items() if not any(map(str.isdigit, text)) and is_name(text)}
     # Fewer than k suspects could be someone's true value, which the public plan must not have.
     shared = list(suspected) if sum(suspected.values()) >= k else []
     codes = [*shared, *(word for word, rows in words.items() if rows >= k)][:CODES_MAX]
     numbers = np.where(np.isin(numbers, [float(code) for code in suspected]), np.nan, numbers)
-    is_exposure = is_time or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
+    is_exposure = is_duration or bool(_EXPOSURE_WORDS & set(name_words(column.name)))
     entry = NumericColumn(
         resolution=resolution_of(numbers),
         cuts=cut_points(numbers, k),
-        time_grid=time_grid(numbers, k) if is_time else (),
+        time_grid=time_grid(numbers, k) if is_duration else (),
         exposure=is_exposure and not (numbers <= 0).any(),
         missing=tuple(codes),
     )
@@ -355,7 +386,7 @@ def _undeclared_note(name: str, codes: Collection[str], k: int) -> str:
 
 def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str], k: int) -> _Entry:
     common = [level for level, rows in counts.items() if rows >= k and is_name(level)]
-    levels = _pair(counts) or with_event_last(in_r_order(common), column.value_labels)
+    levels = _ordered(column, _pair(counts) or in_draft_order(common))
     rare = [] if _pair(counts) else [level for level in counts if level not in common]
     if not levels or 2 * sum(counts[level] for level in rare) > counts.total():
         return _Entry(None, "free text, or too many rare values")
@@ -376,13 +407,17 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))
     if rare:
-        every = with_event_last(in_r_order(counts), column.value_labels)
+        every = _ordered(column, in_draft_order(counts))
         notes.append(
             f"did not list {listed(rare)}, with fewer than {k} rows here. If the categories are standard, "
             f"avoid an amendment by writing: levels = {json.dumps(every, ensure_ascii=False)}"
         )
     entry = CategoricalColumn(levels=levels, missing=codes)
     return _Entry(entry, comment, column.missing + markers.total(), notes)
+
+
+def _ordered(column: DraftColumn, levels: tuple[str, ...]) -> tuple[str, ...]:
+    return with_likely_event_last(column.name, with_event_last(levels, column.value_labels))
 
 
 def _levels(cells: Any) -> tuple[Counter[str], Counter[str]]:
@@ -412,15 +447,6 @@ def _pair(counts: Collection[str]) -> tuple[str, ...]:
             # R reads True and true as logical values, and prints them in capitals.
             return pair if pair[0].isupper() else tuple(map(style, pair))
     return ()
-
-
-def _is_time(name: str) -> bool:
-    words = set(name_words(name))
-    if words & {"age", "id", "birth"} or words in ({"year"}, {"month"}, {"day"}) or _WINDOW.search(name):
-        return False
-    if words & _TIME_WORDS or any(map(_TIME_COMPOUND.fullmatch, words)):
-        return True
-    return len(words) == 1 and name.casefold().rstrip("0123456789") in _TIME_NAMES
 
 
 def _cohorts(entries: Mapping[str, _Entry], rows: int) -> dict[str, Cohort]:

@@ -4,6 +4,7 @@ A cohort isolates rows if it or its complement has 1 to k - 1 rows, or if it dif
 from one that a query has used on the same data, or from the complete cases of a column that it needs. The site then
 trims it, even at a first query, or vetoes it if its owner prefers that.
 A cohort's rows are decided at its first use and never change, so cohorts that nobody queries cost no rows.
+An exact study has none of these checks, and neither reads nor extends the history.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -14,11 +15,14 @@ import numpy as np
 from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
-from node.analytics.data.cohorts import cohort_mask, select_rows
+from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
+from node.analytics.data.deriving import isolating_derived, with_formula_columns
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.derived import with_dependents
+from node.analytics.spec.exclusions import filters
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
 from node.analytics.sums.frame import Frame
@@ -35,7 +39,7 @@ class Selection:
 
     frame: Frame
     record: bytes
-    """Add it to the history before the query's first round, and before another query selects its rows."""
+    """If not empty, add it to the history before the first round, and before another query selects its rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +67,15 @@ class Site:
         """The number of rows in the file."""
         return self.frame.rows
 
-    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = ()) -> Selection:
-        """The query's rows and columns. `site` is the index in `Analysis.sites`. Raises `Blocked` to veto."""
+    def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = (), owner: str = "") -> Selection:
+        """The query's rows and columns. `site` is the `owner`'s index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
+        if plan.disclosure == "exact":
+            plan, frame = with_formula_columns(plan, query, self.frame, self.choices.omit)
+            frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows), owner)
+            omitted = with_dependents(plan, self.choices.omit)
+            lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in omitted)
+            return Selection(replace(frame, has_dropped=self.kept.bit_count() < self.rows or lacks_column), b"")
         declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
         rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
         if rows != declared and self.choices.trim_cohorts is False:
@@ -75,7 +85,8 @@ class Site:
             )
         frame = select_rows(plan, query, self.frame, row_sets.to_mask(rows, self.rows), site)
         # Whether a dropped row is in the cohort must not matter: a series of filters would reveal its values.
-        has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & {*self.choices.omit})
+        omitted = with_dependents(plan, self.choices.omit)
+        has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & omitted)
         return Selection(
             replace(frame, is_trimmed=rows != declared, has_dropped=has_dropped),
             row_sets.encode_record(Record(row_sets.digest(declared), plan.k, rows)),
@@ -98,20 +109,28 @@ def open_site(
 def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collection[bytes], *, owners: int) -> Site:
     """Decide which cohorts this site permits. Raises `AnalyticsError` if it has too few rows for any."""
     frame, kept = table.frame, from_mask(table.kept)
-    if kept.bit_count() < plan.k:
+    if kept.bit_count() < (least := plan.k if plan.disclosure == "guarded" else 1):
         raise AnalyticsError(
-            f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {plan.k}: "
+            f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {least}: "
             "use more data, or drop fewer rows"
         )
-    records = _decode(history)
-    declared = {name: from_mask(cohort_mask(plan, name, frame)) & kept for name in plan.cohorts}
     missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
-    losses = _losses(plan, declared, kept, missing, records)
     notes = [*table.notes, *_column_notes(table, missing, plan.k)]
-    notes += _remainder_notes(declared, kept, missing, records, plan.k)
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
-    vetoes = {}
+    incomplete = tuple(name for name, rows in missing.items() if rows)
+    site = Site(plan, frame, choices, kept, missing, {}, incomplete, (*notes,), (*describe_suspected(table.suspected),))
+    if plan.disclosure != "guarded":
+        return site
+    site = replace(site, problems=(*site.problems, *isolating_derived(plan, frame, table.kept, choices.omit)))
+    return _check_cohorts(site, _decode(history), owners)
+
+
+def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:
+    plan, choices, kept, missing = site.plan, site.choices, site.kept, site.missing
+    declared = {name: from_mask(cohort_mask(plan, name, site.frame)) & kept for name in plan.cohorts}
+    losses = _losses(plan, declared, kept, missing, records)
+    notes, vetoes = [*site.notes, *_remainder_notes(declared, kept, missing, records, plan.k)], {}
     if choices.trim_cohorts is False:
         for name in losses:
             vetoes[name], reason = _veto(declared[name], kept, plan.k)
@@ -124,18 +143,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
             "so the cell rules also apply to its own rows"
         )
-    incomplete = tuple(name for name, rows in missing.items() if rows)
-    return Site(
-        plan,
-        frame,
-        choices,
-        kept,
-        missing,
-        vetoes,
-        incomplete,
-        tuple(notes),
-        tuple(describe_suspected(table.suspected)),
-    )
+    return replace(site, vetoes=vetoes, notes=tuple(notes))
 
 
 def _decode(history: Collection[bytes]) -> list[Record]:

@@ -1,12 +1,13 @@
-"""Interprets single values: the order of levels, missing-value markers and resolutions."""
+"""Interprets single values: missing-value markers and resolutions."""
 
-import unicodedata
+import re
 from collections.abc import Iterable
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.level_texts import in_r_order as in_r_order
 from node.tables import is_na
 
 RESOLUTIONS = (0.01, 0.0001)
@@ -16,20 +17,28 @@ GRID_TOLERANCE = 1e-12
 GRID_STEPS_MAX = 2.0**52
 DIGIT_LEVELS_MAX = 6
 """A column of single digits with more values is a count."""
+_RANGE = re.compile(
+    r"(?:(?P<below><=?|≤|under|below|less than|up to)|(?P<above>>=?|≥|over|above|more than|[(\[]))?\s*"
+    r"(?P<low>-?[0-9]+(?:\.[0-9]+)?)"
+    r"(?P<rest>\s*(?:\+|(?:-|\N{EN DASH}|to|,)\s*<?=?\s*(?:[0-9.]+|inf)[)\]]?))?(?:\s*[a-z%/ ]+)?",
+    re.IGNORECASE,
+)
 
 
-def in_r_order(levels: Iterable[str]) -> tuple[str, ...]:
-    """Sort as R's `factor` does in an English locale: numbers by value, and text ignoring case and accents first."""
-    levels = list(levels)
-    if all(as_number(level) is not None for level in levels):
-        return tuple(sorted(levels, key=float))
-    return tuple(sorted(levels, key=_collation_key))
+def in_draft_order(levels: Iterable[str]) -> tuple[str, ...]:
+    """R's order, except that ranges such as <40, 40-59 and 60+ ascend, ahead of any level without a number."""
+    ordered = in_r_order(levels)
+    matches = {level: _RANGE.fullmatch(level.strip()) for level in ordered}
+    ranges = {level: match for level, match in matches.items() if match}
+    others = [level for level in ordered if level not in ranges]
+    if len(ranges) < 2 or any(map(str.isdigit, "".join(others))) or all(as_number(one) is not None for one in ranges):
+        return ordered
 
+    def position(level: str) -> tuple[float, int]:
+        match = ranges[level]
+        return float(match["low"]), -1 if match["below"] else bool(match["above"] or match["rest"])
 
-def _collation_key(text: str) -> tuple[list[tuple[bool, str]], str, str]:
-    decomposed = unicodedata.normalize("NFKD", text.casefold())
-    letters = [(letter.isalnum(), letter) for letter in decomposed if not unicodedata.combining(letter)]
-    return letters, decomposed, text.swapcase()
+    return *sorted(ranges, key=position), *others
 
 
 def number_text(number: float) -> str:

@@ -1,15 +1,20 @@
 """Maps a query to its procedure."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
+from node.analytics.queries.correlation import CorrelationProcedure
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
+from node.analytics.queries.exact_km import ExactKaplanMeierProcedure
+from node.analytics.queries.exact_table1 import ExactTable1Procedure
 from node.analytics.queries.histogram import HistogramProcedure
 from node.analytics.queries.km import KaplanMeierProcedure
 from node.analytics.queries.regression.cox import CoxProcedure
 from node.analytics.queries.regression.glm import GlmProcedure
 from node.analytics.queries.table1 import Table1Procedure
 from node.analytics.queries.validate import ValidateProcedure
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure
@@ -18,9 +23,10 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
     "glm": GlmProcedure,
     "cox": CoxProcedure,
-    "km": KaplanMeierProcedure,
+    "km": lambda analysis: (KaplanMeierProcedure if analysis.is_guarded else ExactKaplanMeierProcedure)(analysis),
     "validate": ValidateProcedure,
-    "table1": Table1Procedure,
+    "table1": lambda analysis: (Table1Procedure if analysis.is_guarded else ExactTable1Procedure)(analysis),
+    "correlation": CorrelationProcedure,
     "crosstab": CrosstabProcedure,
     "histogram": HistogramProcedure,
 }
@@ -28,8 +34,10 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
 
 def procedure_for(analysis: Analysis) -> Procedure:
     """Validate a query against its plan. Raises `AnalyticsError`."""
+    analysis.check_version()
     analysis.check_names()
-    return _PROCEDURES[analysis.query.kind](analysis)
+    plan = with_expressions(analysis.plan, analysis.query.computed_columns)
+    return _PROCEDURES[analysis.query.kind](replace(analysis, plan=plan))
 
 
 def computation_for(analysis: Analysis, *, own_cells: bool = False) -> Computation:

@@ -11,7 +11,7 @@ merge a superset of the levels. Without `by_order`, as in query version 1, the p
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -87,6 +87,22 @@ def choose_pattern(
         rows, columns = rows | more_rows, columns | more_columns
     hidden = _spread(rows, merged_rows), _spread(columns, merged_columns)
     return Pattern(merged_rows, merged_columns, *hidden, is_withheld=bool(is_small(total, k)))
+
+
+def choose_hidden(cells: Counts, k: int) -> tuple[Flags, Flags, Flags]:
+    """For a table in which nothing is merged: the cells, the row totals and the column totals to hide."""
+    unmerged = (np.zeros(size, np.bool_) for size in cells.shape)
+    pattern = choose_pattern(cells, next(unmerged), next(unmerged), int(cells.sum()), k)
+    totals = []
+    for margin, in_block in (cells.sum(axis=1), pattern.hidden_rows), (cells.sum(axis=0), pattern.hidden_columns):
+        small = is_small(margin, k)
+        totals.append(small | _smallest(margin, in_block & ~small) if is_small(margin[small].sum(), k) else small)
+    return pattern.hidden(), totals[0], totals[1]
+
+
+def printable(cells: Counts, hidden: Flags) -> Any:
+    """The counts as nested lists, with None for the hidden ones."""
+    return np.where(hidden, np.array(None), cells).tolist()
 
 
 def choose_removed_edges(cells: Counts, k: int) -> Flags:

@@ -2,13 +2,17 @@
 
 from abc import abstractmethod
 
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.fields import Name, Strict
+from node.analytics.spec.plan import Conditions
 
 
 class BaseQuery(Strict):
     """A query about one cohort."""
 
     cohort: Name = "all"
+    where: Conditions = ()
+    """Further conditions on the cohort's rows. Guarded studies reject them."""
 
     @property
     @abstractmethod
@@ -19,6 +23,16 @@ class BaseQuery(Strict):
     def complete_columns(self) -> tuple[str, ...]:
         """The columns that must have no missing value in the cohort."""
         return self.columns
+
+    @property
+    def computed_columns(self) -> tuple[str, ...]:
+        """Those of `columns` that are expressions of a formula, which each site computes."""
+        return ()
+
+    @property
+    def tested_columns(self) -> tuple[str, ...]:
+        """The columns in `where`, which may include `site`. Raises `AnalyticsError`."""
+        return tuple(name for text in self.where for name in parse_condition(text).columns)
 
     @property
     def event_column(self) -> str | None:

@@ -7,12 +7,25 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
-from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_validator
+import numpy as np
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, ValidationError, model_validator
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.conditions import CONDITION_CHARACTERS_MAX, ORDERINGS, as_number, parse_condition
+from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
+from node.analytics.spec.conditions import (
+    CONDITION_CHARACTERS_MAX,
+    ORDERINGS,
+    PRESENCE_TESTS,
+    as_number,
+    parse_condition,
+)
+from node.analytics.spec.expressions.evaluation import Evaluator
+from node.analytics.spec.expressions.guarded import Shape, shape_of
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
+from node.analytics.spec.expressions.values import Array, Value, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
-from node.analytics.spec.names import unknown
+from node.analytics.spec.level_texts import is_logical, level_numbers
+from node.analytics.spec.names import listed, unknown, unknown_column
 from node.base.errors import describe_errors
 
 SITE = "site"
@@ -23,14 +36,13 @@ ALL = "all"
 
 PLAN_BYTES_MAX = 60 << 10
 COLUMNS_MAX = 256
+DERIVED_MAX = 64
 LEVELS_MAX = 256
 CUTS_MAX = 100
 TIME_GRID_MAX = 1_000
 CODES_MAX = 16
 COHORTS_MAX = 128
 CONDITIONS_MAX = 16
-CHECKBOX_SINCE = 4
-"""The protocol version from which all members can read `checkbox`."""
 K_DEFAULT = 5
 K_MIN = 3
 K_MAX = 1_000
@@ -53,6 +65,17 @@ def _distinct(names: tuple[str, ...]) -> tuple[str, ...]:
 _Number = Annotated[float, Field(strict=True, ge=-MAGNITUDE_MAX, le=MAGNITUDE_MAX), AfterValidator(lambda x: x + 0.0)]
 _Codes = Annotated[tuple[Name, ...], Field(max_length=CODES_MAX), AfterValidator(_distinct)]
 _Condition = Annotated[str, Field(max_length=CONDITION_CHARACTERS_MAX), AfterValidator(safe_text)]
+_Expression = Annotated[str, Field(max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
+Conditions = Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)]
+
+
+def _available(level: object) -> object:
+    if level == "private":
+        raise ValueError('differentially private statistics are not available yet: choose "guarded" or "exact"')
+    return level
+
+
+Disclosure = Literal["guarded", "exact"]
 
 
 class NumericColumn(Strict):
@@ -69,9 +92,25 @@ class NumericColumn(Strict):
     """Whether `offset(log(column))` is permitted."""
     missing: _Codes = ()
     """Codes that stand for a missing value."""
+    boundary_knots: Annotated[tuple[_Number, ...], Field(max_length=2), AfterValidator(_ascending)] = ()
+    """The default boundary knots of `ns()`. Without them, those are the first and the last of `cuts`."""
+    date: StrictBool = False
+    """Whether it has dates. Queries cannot use those, but derived columns can."""
+    identifier: StrictBool = False
+    """Whether it has ids, as text or numbers. Only `cluster()` can use it, and no result shows them."""
+    expression: _Expression = ""
+    """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
+    label: Name | None = None
+    """The column's name in tables and figures."""
+    unit: Name | None = None
+    """Follows the label in tables and figures, such as `mg/dL`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if len(self.boundary_knots) == 1:
+            raise ValueError("boundary_knots must be two numbers")
+        if self.identifier and (others := self.model_dump(exclude_defaults=True).keys() - {"identifier", "missing"}):
+            raise ValueError(f"an identifier can only have missing codes: remove {min(others)}")
         if self.time_grid and self.time_grid[0] < 0:
             raise ValueError("time_grid must not have negative times")
         return self
@@ -87,11 +126,19 @@ class CategoricalColumn(Strict):
     """Codes that stand for a missing value."""
     checkbox: StrictBool = False
     """Whether an empty cell means no, and a mark such as x means yes. The first two levels stand for those."""
+    open: StrictBool = False
+    """Whether each owner's approval adds the other levels that it has. Only for exact studies."""
+    expression: _Expression = ""
+    """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
+    label: Name | None = None
+    """The column's name in tables and figures."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.checkbox and len(self.levels) < 2:
             raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
+        if self.open and (self.checkbox or self.expression):
+            raise ValueError("a checkbox or a derived column cannot be `open`: remove that line")
         if both := [level for level in self.levels if level in self.missing]:
             raise ValueError(f"{both[0]!r} is both a level and a missing code: remove one")
         return self
@@ -100,10 +147,46 @@ class CategoricalColumn(Strict):
 Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind")]
 
 
+def is_identifier(column: Column | None) -> bool:
+    """Whether only `cluster()` can use the column."""
+    return isinstance(column, NumericColumn) and column.identifier
+
+
+def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
+    """Raise `AnalyticsError` if the column has ids."""
+    if is_identifier(columns.get(name)):
+        raise AnalyticsError(f"{name!r} is an identifier, so only cluster() in a model can use it")
+
+
+def column_value(column: Column, data: Array) -> Value:
+    """A column as R reads it, given its numbers or the indices of its levels."""
+    if isinstance(column, NumericColumn):
+        return Value("date" if column.date else "number", data)
+    text = Value("text", data, column.levels)
+    if not (numbers := level_numbers(column.levels)):
+        return text
+    data = text.translated(numbers)
+    return logical(data, np.isnan(data)) if is_logical(column.levels) else number(data, numbers)
+
+
+def type_of(columns: Mapping[str, Column], node: Node) -> Value:
+    """An expression's value for no rows. Raises `AnalyticsError` if it is invalid."""
+
+    def read(name: str) -> Value:
+        if name == SITE:
+            raise AnalyticsError(f"An expression cannot use `{SITE}`. In a formula, write an interaction with it.")
+        if name not in columns:
+            raise AnalyticsError(unknown_column(name, list(columns)))
+        reject_identifier(columns, name)
+        return column_value(columns[name], np.empty(0))
+
+    return Evaluator(read).value(node)
+
+
 class Cohort(Strict):
     """A named set of rows."""
 
-    where: Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)] = ()
+    where: Conditions = ()
     """Conditions that all hold, such as `age >= 65`, or `entry < exit` for two numeric columns."""
     complete: Annotated[tuple[Name, ...], Field(max_length=COLUMNS_MAX), AfterValidator(_distinct)] = ()
     """Columns in which the cohort has no missing values."""
@@ -112,6 +195,8 @@ class Cohort(Strict):
 class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
+    disclosure: Annotated[Disclosure, BeforeValidator(_available)] = "guarded"
+    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md."""
     k: int = Field(default=K_DEFAULT, ge=K_MIN, le=K_MAX, strict=True)
     """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
@@ -120,6 +205,16 @@ class Plan(Strict):
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
     """If two differ by fewer than k of a site's rows, that site trims the later one, or vetoes it."""
+
+    @property
+    def level_rows_min(self) -> int:
+        """The rows that a site must have of a level for Lepton to add it to the plan, which is public."""
+        return self.k if self.disclosure == "guarded" else 1
+
+    @property
+    def open_columns(self) -> tuple[str, ...]:
+        """The columns to which approvals add levels."""
+        return tuple(name for name, each in self.columns.items() if isinstance(each, CategoricalColumn) and each.open)
 
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:
@@ -160,31 +255,70 @@ class Plan(Strict):
 
     def why_too_new(self, protocol: int) -> str:
         """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
-        for name, column in self.columns.items():
-            if isinstance(column, CategoricalColumn) and column.checkbox and protocol < CHECKBOX_SINCE:
-                return (
-                    f"columns.{name}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network has "
-                    f"{protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
-                    'lepton data convert (type = "checkbox")'
-                )
-        return ""
+        if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
+            return ""
+        table, _, key = part.rpartition(".")
+        fill = ', and fill in the empty cells with lepton data convert (type = "checkbox")' if key == "checkbox" else ""
+        return (
+            f"{table and f'{table}: '}`{key}` needs protocol version {NEWER_SINCE}, but the network has {protocol}. "
+            f"Run `lepton network upgrade`. Or remove that line{fill}"
+        )
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if SITE in self.columns:
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
+        if self.disclosure == "guarded" and self.open_columns:
+            raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
+        self._check_derived()
         for name, cohort in self.cohorts.items():
             try:
                 for column in cohort.complete:
                     self.column(column)
                 for text in cohort.where:
-                    self._check_condition(text)
+                    self.check_condition(text)
+                    if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
+                        raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
             except AnalyticsError as error:
                 raise ValueError(f"cohorts.{name}: {error}") from error
         return self
 
-    def _check_condition(self, text: str) -> None:
+    def _check_derived(self) -> None:
+        """A derived column can read the table's columns, and those derived before it."""
+        known = {name: column for name, column in self.columns.items() if not column.expression}
+        if len(self.columns) - len(known) > DERIVED_MAX:
+            raise ValueError(f"a plan can have at most {DERIVED_MAX} derived columns")
+        shapes: dict[str, Shape] = {name: (1, False) for name, own in known.items() if isinstance(own, NumericColumn)}
+        for name, column in self.columns.items():
+            if not column.expression:
+                continue
+            try:
+                node = parse_expression(column.expression)
+                _check_fit(column, node, type_of(known, node))
+                if self.disclosure == "guarded" and isinstance(column, NumericColumn):
+                    shapes[name] = shape_of(node, shapes.get)
+            except AnalyticsError as error:
+                raise ValueError(f"columns.{name}: {error}") from error
+            known[name] = column
+
+    def is_variable(self, name: str) -> bool:
+        """Whether a query can describe the column."""
+        return not (self.is_date(name) or is_identifier(self.columns.get(name)))
+
+    def is_date(self, name: str) -> bool:
+        column = self.columns.get(name)
+        return isinstance(column, NumericColumn) and column.date
+
+    def check_condition(self, text: str) -> None:
+        """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
+        for name in condition.columns:
+            reject_identifier(self.columns, name)
+        if self.is_date(condition.column) != self.is_date(condition.other or ""):
+            raise AnalyticsError(
+                "a condition can compare a date only with another date column: derive a column such as "
+                "late = 'entry >= \"2020-01-01\"', and write late == TRUE"
+            )
         if isinstance(self.column(condition.column), NumericColumn):
             if condition.other is not None:
                 if not isinstance(self.columns.get(condition.other), NumericColumn):
@@ -199,6 +333,19 @@ class Plan(Strict):
         else:
             for value in condition.values:
                 self.level(condition.column, value)
+
+
+def _check_fit(column: Column, node: Node, value: Value) -> None:
+    if not node.columns:
+        raise AnalyticsError(f"{node} uses no column")
+    if column.missing or (isinstance(column, CategoricalColumn) and column.checkbox):
+        raise AnalyticsError("a derived column has no missing codes or checkbox: declare them for its inputs")
+    if isinstance(column, NumericColumn):
+        if value.kind == "text" or column.date != (value.kind == "date"):
+            raise AnalyticsError(f"{node} is of the kind {value.kind}: remove the keys other than `expression`")
+    elif set(column.levels) != set(value.categories):
+        given = f"the levels {listed(value.categories)}" if value.categories else "no levels"
+        raise AnalyticsError(f"{node} has {given}: `levels` can only reorder them, so correct or remove it")
 
 
 def parse_plan(fields: Mapping[str, Any]) -> Plan:

@@ -5,16 +5,20 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
+from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.names import unknown
-from node.analytics.spec.plan import SITE, NumericColumn, Plan
+from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import Cox, Glm
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 
 Query = Annotated[
-    Count | Table1 | Crosstab | Histogram | Glm | KaplanMeier | Cox | Validate, Field(discriminator="kind")
+    Count | Table1 | Crosstab | Histogram | Correlation | Glm | KaplanMeier | Cox | Validate,
+    Field(discriminator="kind"),
 ]
 
 VERSIONS: Final = {1: 3, 2: 4}
@@ -61,11 +65,52 @@ class Analysis:
         """The smallest number of rows in a cell or cohort."""
         return self.plan.k if self.is_protected else 1
 
+    @property
+    def is_guarded(self) -> bool:
+        """Whether the rules of guarded studies apply: not in an exact study, and not to a user's own file."""
+        return self.is_protected and self.plan.disclosure == "guarded"
+
+    def require_exact(self, feature: str, reason: str) -> None:
+        """Raise `AnalyticsError` in a guarded study. `feature` starts a sentence, and `reason` follows "because"."""
+        if self.is_guarded:
+            raise AnalyticsError(
+                f"{feature} needs an exact study, because {reason}. If the data owners agree, run: "
+                "lepton study amend --disclosure exact"
+            )
+
+    def check_version(self) -> None:
+        """Raise `AnalyticsError` if some members of a network with this query version cannot read the query."""
+        if self.version < 2 and (part := newer_part(self.query) or newer_part(self.plan)):
+            raise AnalyticsError(
+                f"`{part}` needs protocol version {NEWER_SINCE}, which the network does not use yet. "
+                "Run `lepton network upgrade`."
+            )
+
     def check_names(self) -> None:
-        """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks."""
+        """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks, or may not filter."""
+        if self.query.where:
+            if isinstance(self.query, Validate):
+                raise AnalyticsError("A validation uses all held-out rows, so it takes no --where.")
+            self.require_exact("--where", "the owners of a guarded study approve each cohort")
+        for text in self.query.where:
+            if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
+                self.plan.check_condition(text)
+            elif strangers := [name for name in condition.values if name not in self.sites]:
+                raise unknown("site", strangers[0], self.sites)
+        for text in self.query.computed_columns:
+            self.require_exact(
+                f"{text} in a formula",
+                "an expression can single out a row. In a guarded study, the owners approve each one as a derived "
+                "column: `lepton study amend --derive 'NAME = EXPRESSION'`",
+            )
         for name in self.query.columns:
-            if name != SITE and name not in self.plan.columns:
+            if name not in (SITE, *self.query.computed_columns) and name not in self.plan.columns:
                 raise unknown("column", name, [*self.plan.columns, SITE])
+            if self.plan.is_date(name):
+                raise AnalyticsError(f"{name} is a date. Derive a duration from it: --derive 'days = END - START'.")
+        is_model = isinstance(self.query, Glm | Cox)
+        for name in (self.query.model_copy(update={"cluster": None}) if is_model else self.query).columns:
+            reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)
 

@@ -26,7 +26,7 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
     rows = [
         (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
-        for name in ("k", "per_site_rules")
+        for name in ("disclosure", "k", "per_site_rules")
         if getattr(old, name) != getattr(new, name)
     ]
     for what, before, after in (
@@ -59,19 +59,30 @@ def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> li
 
 
 def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
+    if column.expression:
+        yield f"derived as {column.expression}"
     if isinstance(column, CategoricalColumn):
         yield f"levels {_listed(column.levels)}"
+        if column.open:
+            yield "open (approvals add levels)"
         if column.checkbox:
             yield "checkbox (an empty cell means no)"
+    elif column.identifier:
+        yield "an identifier, only for cluster()"
+    elif column.date:
+        yield "date"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
             if points:
                 yield f"{counted(len(points), noun)} from {points[0]:g} to {points[-1]:g}"
+        if column.boundary_knots:
+            yield f"boundary knots {' and '.join(map(repr, column.boundary_knots))}"
         if column.exposure:
             yield "exposure"
     if column.missing:
         yield f"missing: {_listed(column.missing)}"
+    yield from (f"{key} {text!r}" for key, text in column.model_dump(include={"label", "unit"}).items() if text)
 
 
 def _listed(values: Sequence[str]) -> str:

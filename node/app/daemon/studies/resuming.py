@@ -71,6 +71,11 @@ class Resumptions:
             f"declare; to continue with it, run: lepton study amend {study.id.hex()[:8]}"
             for column in sorted({*loaded.incomplete} - {*approval.incomplete})
         ]
+        problems += [
+            f"version {selection.number} of {name} has new levels of {column}; to continue with it, run: lepton study "
+            f"amend {study.id.hex()[:8]}"
+            for column in loaded.levels
+        ]
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal("\n".join(problems))
@@ -90,6 +95,7 @@ class Resumptions:
             "choices": Choices.model_validate_json(choices.choices).model_dump(mode="json"),
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),
+            "levels": {},
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
             "notes": [EXPOSURE, *notes, *loaded.notes],
             "problems": problems,
@@ -97,7 +103,8 @@ class Resumptions:
 
     def _require_possible(self, study: StudyView, options: StudyOptions, name: str) -> None:
         id_, defaults = study.id.hex()[:8], NO_CHOICES.model_dump(mode="json")
-        has_choices = any(value != defaults.get(option) for option, value in options.choices.items())
+        given = {option: value for option, value in options.choices.items() if option != "accept_exact"}
+        has_choices = any(value != defaults.get(option) for option, value in given.items())
         if options.data or options.read_as or has_choices or options.data_set not in ("", f"{self.org}/{name}"):
             raise OperatorRefusal(
                 f"the study is paused, and resumes with its earlier options on the new version of {name}: run lepton "

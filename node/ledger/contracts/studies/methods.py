@@ -6,7 +6,7 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts import training
 from node.ledger.contracts.about import why_not_about
-from node.ledger.contracts.contract import Context, Rejected, require_reason
+from node.ledger.contracts.contract import Context, Rejected, is_text, require_reason
 from node.ledger.contracts.studies.store import (
     about_key,
     ancestors,
@@ -14,12 +14,19 @@ from node.ledger.contracts.studies.store import (
     approvals,
     consents,
     consents_key,
+    exact_owners,
+    exact_owners_key,
+    is_exact,
+    levels_key,
     plan_key,
     study_key,
 )
 from node.ledger.contracts.studies.types import (
+    ADDED_LEVELS_MAX,
     COLUMN_CHARACTERS_MAX,
+    CONSENT_SINCE,
     INCOMPLETE_MAX,
+    AddLevels,
     AllowWithout,
     Approval,
     Approve,
@@ -76,6 +83,17 @@ def propose_described(context: Context, call: DescribedTerms) -> None:
     context.store(about_key(context.transaction), call.about)
 
 
+def add_levels(context: Context, call: AddLevels) -> None:
+    """Name the levels that an owner's approval will add. It replaces the owner's earlier call."""
+    _load_unanswered(context, call.study)
+    texts = (text for pair in call.levels for text in pair)
+    if len(call.levels) > ADDED_LEVELS_MAX or not all(text and is_text(text, COLUMN_CHARACTERS_MAX) for text in texts):
+        raise Rejected(
+            "bad-levels", f"Add at most {ADDED_LEVELS_MAX} levels, each in one line. Amend the study instead."
+        )
+    context.store(levels_key(call.study, context.org), call)
+
+
 def approve(context: Context, call: Approve) -> None:
     """Approve a study as an owner. The last approval activates it, and supersedes the studies that it amends."""
     record = _load_unanswered(context, call.study)
@@ -97,6 +115,8 @@ def approve(context: Context, call: Approve) -> None:
         record = replace(record, state=StudyState.ACTIVE)
         _emit(context, "active", call.study, record.terms.name)
         _supersede(context, call.study, record.terms)
+        if context.protocol >= CONSENT_SINCE and is_exact(context.get(plan_key(call.study)) or b""):
+            _record_exact_owners(context, call.study, record.terms)
     context.store(study_key(call.study), record)
 
 
@@ -110,6 +130,15 @@ def _supersede(context: Context, successor: Digest, terms: StudyTerms) -> None:
             _end(context, id_, superseded, f"amended by study {successor.hex()[:8]}")
         elif record.successor is None:
             context.store(study_key(id_), replace(record, successor=successor))
+
+
+def _record_exact_owners(context: Context, id_: Digest, terms: StudyTerms) -> None:
+    """They may be left out after the queries of this version and earlier ones, but not after a later guarded one's."""
+    versions = [id_, *ancestors(context, terms)]
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(versions))
+    for version in versions:
+        owners = sorted({*exact_owners(context, version), *terms.owners})
+        context.store(exact_owners_key(version), Consents(tuple(owners)))
 
 
 def refuse(context: Context, call: Refuse) -> None:

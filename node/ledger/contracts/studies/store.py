@@ -7,10 +7,12 @@ from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts import training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.studies.types import Approval, Consents, Study, StudyState, StudyTerms
+from node.ledger.contracts.studies.types import AddLevels, Approval, Consents, Study, StudyState, StudyTerms
 
 CONTRACT = "studies"
 _CHANGING = f"{CONTRACT}/study/".encode()
+_EXACT = b'{"disclosure":"exact",'
+"""How the plan of an exact study begins. Daemons approve only a plan's one canonical encoding."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,8 +43,10 @@ class StudyView:
     origin: Digest
     """The study's first version, which all its amendments share."""
     allow_without: tuple[OrgId, ...]
-    """The members that let the others query their tables without them."""
+    """The members that let the others query their tables without them. The owners of an exact study all do."""
     about: About | None = None
+    added_levels: tuple[tuple[str, str], ...] = ()
+    """What the approvals add to the plan's open columns, sorted. It is final once the study is active."""
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -68,10 +72,12 @@ def study(view: View, id_: Digest) -> StudyView | None:
     owners = record.terms.owners
     versions = ancestors(view, record.terms)
     queried = {earlier.terms.owners for earlier in versions.values() if earlier.asked}
-    origin = [id_, *versions][-1]
+    origin, plan = [id_, *versions][-1], view.get(plan_key(id_)) or b""
+    allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if is_exact(plan) else ())}
+    additions = [view.load(AddLevels, levels_key(id_, org)) for org in record.approved if is_exact(plan)]
     return StudyView(
         id=id_,
-        terms=replace(record.terms, plan=view.get(plan_key(id_)) or b""),
+        terms=replace(record.terms, plan=plan),
         proposer=record.proposer,
         proposed=record.height,
         proposed_ms=record.time_ms,
@@ -84,8 +90,9 @@ def study(view: View, id_: Digest) -> StudyView | None:
         former_owners=tuple(sorted({org for earlier in queried for org in earlier}.difference(owners))),
         owners_changed=bool(queried - {owners}),
         origin=origin,
-        allow_without=consents(view, origin),
+        allow_without=tuple(sorted(allow_without)),
         about=view.load(About, about_key(id_)),
+        added_levels=tuple(sorted({pair for call in additions if call is not None for pair in call.levels})),
     )
 
 
@@ -138,6 +145,22 @@ def consents(view: View, origin: Digest) -> tuple[OrgId, ...]:
     return () if record is None else record.orgs
 
 
+def is_exact(plan: bytes) -> bool:
+    """Whether approving a plan accepts that the analysts could compute individual values."""
+    return plan.startswith(_EXACT)
+
+
+def exact_owners(view: View, id_: Digest) -> tuple[OrgId, ...]:
+    """The owners of the exact versions that took effect, among this version and its later ones."""
+    record = view.load(Consents, exact_owners_key(id_))
+    return () if record is None else record.orgs
+
+
+def exact_owners_key(id_: Digest) -> str:
+    """The key of a version's `exact_owners`."""
+    return f"exact-owners/{id_.hex()}"
+
+
 def consents_key(origin: Digest) -> str:
     """The key of a study's `Consents`, given its first version."""
     return f"consents/{origin.hex()}"
@@ -156,6 +179,11 @@ def about_key(id_: Digest) -> str:
 def plan_key(id_: Digest) -> str:
     """The key of a study's plan."""
     return f"plan/{id_.hex()}"
+
+
+def levels_key(id_: Digest, org: OrgId) -> str:
+    """The key of an owner's `AddLevels`."""
+    return f"levels/{id_.hex()}/{org}"
 
 
 def approval_key(id_: Digest, org: OrgId) -> str:
