@@ -90,6 +90,7 @@ class Story:
         without=(),
         exact=None,
         unit=None,
+        optimizer=None,
         **changes,
     ):
         """Propose and approve the job, and close round 0. It starts early if `without` names participants.
@@ -104,7 +105,7 @@ class Story:
         if view(self.society.state, t.CONTRACT).protocol >= t.PROPOSE_JOB_SINCE:
             start_with = len(self.orgs) if without else None
             options = t.JobOptions(proposal.aggregation, patience=patience, privacy_cost=cost, start_with=start_with)
-            options = replace(options, exact=exact is not None, privacy_unit=unit)
+            options = replace(options, exact=exact is not None, privacy_unit=unit, server_optimizer=optimizer)
             self.id = self.call(self.orgs[0], "propose-job", t.ProposeJob(terms, t.named_terms(options)))
         elif without:
             self.id = self.call(self.orgs[0], "propose-with-early-start", t.EarlyStartTerms(proposal, len(self.orgs)))

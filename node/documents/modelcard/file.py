@@ -20,9 +20,9 @@ from node.documents.modelcard.terms import claims_unit, guarantee, recipe_in, re
 from node.documents.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
 from node.learning.spec.approval import has_recipe
 from node.learning.spec.families import family_of
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model, optimizer_digest
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
-from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit
+from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit, with_optimizer
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
@@ -31,10 +31,11 @@ from node.ledger.errors import Unprovable, Untrusted
 from node.ledger.state import Readable
 from node.ml.ports import LearnerError
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """The latest format."""
 TREES_FORMAT: Final = 3
 UNIT_FORMAT: Final = 4
+OPTIMIZER_FORMAT: Final = 5
 
 
 class ModelCardError(ExplainedError):
@@ -102,7 +103,8 @@ def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobReco
     recipe = {} if proposed is None else recipe_in(proposed)
     if family_of(recipe).is_exact:
         return read_exact_job(ledger, job)
-    return read_job_with_unit(ledger, job) if version >= UNIT_FORMAT and claims_unit(recipe) else read_job(ledger, job)
+    record = (read_job_with_unit if version >= UNIT_FORMAT and claims_unit(recipe) else read_job)(ledger, job)
+    return with_optimizer(ledger, record) if version >= OPTIMIZER_FORMAT else record
 
 
 def write_card(
@@ -119,7 +121,8 @@ def write_card(
     A tree job's card shows the losses and feature importances in its `model` file, if that is given.
     """
     record = read_record(state, job)
-    excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job))
+    version = None if record.server_optimizer is None else OPTIMIZER_FORMAT
+    excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job, version or UNIT_FORMAT))
     embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
     if not family_of(recipe_of(record)).has_tensors:
         summary = b"" if model is None else _summary_of(_check_model(model, record)).model_dump_json().encode()
@@ -127,7 +130,7 @@ def write_card(
     elif training.is_exact(View(state, training.CONTRACT), job):
         raise ModelCardError(f"{job.hex()[:16]} trained no model; to save a query's result, run: lepton stats show")
     encoded = encode(embedded)
-    _, page = _render(genesis, embedded, pack(encoded), None, verify)
+    _, page = _render(genesis, embedded, pack(encoded), version, verify)
     if len(encoded) > PROOF_BYTES_MAX or len(page.encode()) > FILE_BYTES_MAX:
         raise ModelCardError(f"the job has too many rounds for a model card: its proofs take {len(encoded) >> 20} MiB")
     return page
@@ -153,9 +156,11 @@ def verify_card(
     except (Untrusted, Unprovable) as error:
         raise ModelCardError(f"the proof in {path} is invalid: {error}. Do not trust this card") from error
     CARD.require_unchanged(path, content, expected)
-    summary = _embedded_summary(embedded, record)
+    summary, warnings = _embedded_summary(embedded, record), _warnings(version, recipe_of(record))
     if model is not None:
         file = _check_model(model, record)
+        if version < OPTIMIZER_FORMAT and optimizer_digest(file) is not None:
+            warnings += ("Do not rely on Aggregation under Terms: the card omits the model's server optimizer.",)
         if summary is not None and summary != _summary_of(file):
             raise ModelCardError(
                 f"the losses or feature importances in {path} are not those of {model}. Do not trust this card"
@@ -177,7 +182,7 @@ def verify_card(
         time_ms=header.time_ms,
         signed_by=tuple(signed.org for signed in certified.certificate.signatures),
         has_unverified_results=bool(embedded.own_results),
-        warnings=_warnings(version, recipe_of(record)),
+        warnings=warnings,
         is_trees=version == TREES_FORMAT,
         has_unverified_trees=summary is not None and model is None,
         privacy_unit=record.privacy_unit if guarantee(record, recipe_of(record)) else None,
@@ -204,16 +209,19 @@ def _warnings(version: int, recipe: Mapping[str, Any]) -> tuple[str, ...]:
 def _render(
     genesis: Genesis, embedded: Embedded, proof: str, version: int | None, verify: Verifier
 ) -> tuple[JobRecord, str]:
-    """The proven record and its page. Without a `version`, it has the earliest format that describes the job."""
+    """The proven record and its page. Without a `version`, it has the first of formats 1 to 4 that fits the job."""
     _, record = verify_query(
-        genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job, version or FORMAT), verify
+        genesis, embedded.excerpt, lambda ledger: read_record(ledger, embedded.job, version or UNIT_FORMAT), verify
     )
     try:
         own = read_own_results(embedded.own_results, record) if embedded.own_results else None
     except ValueError as error:
         raise ModelCardError(f"the card's section with a member's own results is invalid: {error}") from error
     has_unit, has_trees = record.privacy_unit is not None, not family_of(recipe_of(record)).has_tensors
-    if has_trees != isinstance(embedded, EmbeddedTrees) or (version == UNIT_FORMAT and not has_unit):
+    is_unneeded = (version == UNIT_FORMAT and not has_unit) or (
+        version == OPTIMIZER_FORMAT and record.server_optimizer is None
+    )
+    if has_trees != isinstance(embedded, EmbeddedTrees) or is_unneeded:
         raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
     if isinstance(embedded, EmbeddedTrees):
         summary, element = _embedded_summary(embedded, record), CARD.element(TREES_FORMAT, proof)

@@ -101,6 +101,7 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ("Rounds", f"Up to {terms.rounds:,}{stopping}"),
         ("Contributors per round", f"At least {terms.minimum}"),
         ("Aggregation", f"{_RULES[aggregation.rule]} of {aggregation.bits}-bit updates{momentum}"),
+        ("Server optimizer", _server_optimizer(record)),
         ("Update limit", f"{limit / 1e9:g} per value and round" if limit else ""),
         ("Weight cap", "" if aggregation.is_robust else cap),
         ("Local training", _local_training(as_object(recipe.get("training")), loop)),
@@ -243,6 +244,13 @@ def _start(recipe: Mapping[str, Any]) -> str:
             "This card does not cover how that file was made; an earlier job has its own card."
         ),
     )
+
+
+def _server_optimizer(record: JobRecord) -> str:
+    if (term := record.server_optimizer) is None:
+        return ""
+    start = "" if term.start is None else join(", from an earlier job's state: ", digest(term.start))
+    return join(quoted(term.name), " with ", tag("code", quoted(term.settings)), start)
 
 
 def _local_training(training: Mapping[str, Any], loop: Loop) -> str:

@@ -1,7 +1,7 @@
 """Reads what the ledger records about a training job that has ended, key by key, so that it can be proven.
 
-Model cards contain proofs of exactly the keys that `read_job`, `read_job_with_unit` or `read_exact_job` reads. Reading
-another key needs a new card format.
+Model cards contain proofs of exactly the keys that this module's functions read. Reading another key needs a new card
+format.
 """
 
 from collections import Counter
@@ -12,7 +12,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import state_keys, store
-from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.aggregation import Aggregation, OptimizerTerm
 from node.ledger.contracts.training.exact_types import Ending, Finished
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum
@@ -66,6 +66,8 @@ class JobRecord:
     uses: tuple[DataUse, ...]
     privacy_unit: str | None = None
     """The privacy unit in the terms; empty if they have none. None if it was not read."""
+    server_optimizer: OptimizerTerm | None = None
+    """None if the terms have none, or if it was not read."""
 
     @property
     def trained(self) -> tuple[TrainingRound, ...]:
@@ -132,6 +134,11 @@ def read_job_with_unit(ledger: Readable, id_: Digest) -> JobRecord:
     """Like `read_job`, with the privacy unit."""
     unit = _read_options(View(ledger, store.CONTRACT), id_).privacy_unit
     return replace(read_job(ledger, id_), privacy_unit=unit or "")
+
+
+def with_optimizer(ledger: Readable, record: JobRecord) -> JobRecord:
+    """The record with the job's server optimizer."""
+    return replace(record, server_optimizer=_read_options(View(ledger, store.CONTRACT), record.id).server_optimizer)
 
 
 def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:

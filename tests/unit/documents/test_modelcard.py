@@ -21,9 +21,11 @@ from node.documents.modelcard.loops import Loop, loop_of
 from node.documents.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, pack
 from node.learning.evaluation.reports import Difference, Estimate, ModelComparison, ModelReport, Schedule
 from node.learning.program.catalog import builtin_programs
+from node.learning.spec.modelfile import model_header, open_model
 from node.ledger.audit.excerpt import prove_query
 from node.ledger.audit.job_record import read_job
 from node.ledger.contracts import sharing, training
+from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.errors import Unprovable
 from node.ml.accounting import cost_of, epsilon_of
 from node.testing.signing import verify_hash
@@ -335,7 +337,7 @@ def test_damaged_and_oversized_files_get_a_clear_error(story, card, verify):
     for content, problem in (
         (b"", "no intact proof"),
         (card[:-200], "no intact proof"),
-        (card.replace('data-format="1"', 'data-format="5"'), "format 5.*upgrade"),
+        (card.replace('data-format="1"', 'data-format="6"'), "format 6.*upgrade"),
         (with_proof(card, compressed[:-9]), "damaged"),
         (with_proof(card, compressed + b"more"), "damaged"),
         (with_proof(card, zlib.compress(b"\xff" * 99)), "damaged"),
@@ -441,6 +443,27 @@ def test_an_earlier_format_cannot_pass_persons_for_rows_without_a_warning(verify
 def test_a_row_level_job_has_no_card_of_format_4(story, card, verify):
     with pytest.raises(ModelCardError, match="format 4 cannot describe"):
         verify(card.replace('data-format="1"', 'data-format="4"'), story.genesis)
+
+
+def test_a_card_names_the_server_optimizer_and_an_earlier_format_warns(verify):
+    preprocessing, parameters = open_model(model_file(1)[1])
+    file = model_header(preprocessing, parameters, bytes(32)) + parameters
+    story = finished(file=file, optimizer=OptimizerTerm("<script>", '{"tau": "<script>"}'))
+    embedded = Embedded(story.id, prove_query(story.society.state, story, lambda at: read_job(at, story.id)), b"")
+
+    card, (_, earlier) = story.card(), _render(story.genesis, embedded, pack(encode(embedded)), 1, verify_hash)
+
+    assert 'Server optimizer <script> with {"tau": "<script>"}' in Page(card).text
+    assert "script" not in Page(card).names
+    assert verify(card, story.genesis, file).warnings == ()
+    assert "omits the model's server optimizer" in verify(earlier, story.genesis, file).warnings[0]
+
+
+def test_cards_of_format_5_verify_forever():
+    """After a release, never regenerate this card."""
+    genesis = decode(Genesis, bytes.fromhex((CARDS / "optimizer.genesis.hex").read_text()))
+
+    assert verify_card(CARDS / "optimizer.html", genesis, verify=verify_hash).privacy_unit == "patient_id"
 
 
 def test_cards_of_format_4_verify_forever():
