@@ -9,7 +9,7 @@ from node.engine.training.heartbeat import STEP_MS_MAX
 from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.training.trainer import ATTEMPTS_MAX
 from node.learning.spec.recipe import UNUSED_TRAINING
-from node.ledger.contracts.training import JobState
+from node.ledger.contracts.training import Aggregation, JobState
 from tests.tools.training import TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
@@ -46,6 +46,18 @@ async def test_the_retries_are_bounded(tmp_path):
         await world.until_done()
 
         assert (world.job.state, learner.trainings) == (JobState.FAILED, ATTEMPTS_MAX)
+
+
+@pytest.mark.parametrize(("secure", "cost"), [(True, None), (False, 1_000_000)])
+async def test_a_secure_or_private_job_does_not_use_these_retries(tmp_path, secure, cost):
+    terms = {"aggregation": Aggregation(secure=secure, max_update_billionths=10**9), "privacy_cost": cost}
+    async with TrainingWorld(tmp_path, 3, length=40, minimum=3, **terms) as world:
+        await crash_in_round_1(world, "m1")
+
+        await asyncio.sleep(10)
+
+        assert (world.job.state, world.job.training_round) == (JobState.TRAINING, 1)
+        assert not any("failed in attempt" in line for line in world.members["m1"].log)
 
 
 async def test_a_failed_round_is_reported_and_only_its_member_has_the_error(tmp_path):
