@@ -40,7 +40,9 @@ async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
 
         async def run(proposed):
             def seen():
-                return [job for org in clients for job in cluster[org].up.backend.jobs(None) if job["id"] == proposed.id]
+                return [
+                    job for org in clients for job in cluster[org].up.backend.jobs(None) if job["id"] == proposed.id
+                ]
 
             await cluster.until(lambda: len(seen()) == 2, 30)
             for org, client in clients.items():
@@ -51,7 +53,7 @@ async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
         whole = await run(await clients["m1"].jobs.propose(tmp_path / "job.json", rounds=4))
         first = await run(await clients["m1"].jobs.propose(tmp_path / "job.json"))
         state = Path(first["model_path"]).with_suffix(".optimizer")
-        state.unlink()
+        state.write_bytes(b"damaged")
         fresh = await clients["m2"].jobs.continue_from(first["id"])
         assert (await clients["m2"].jobs.get(fresh.id))["server_optimizer"] == first["server_optimizer"]
         assert any("starts from zero" in line for line in said)

@@ -12,7 +12,7 @@ from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
 from node.engine.training.access import is_intermediate
 from node.engine.training.files import disk_pause_s
-from node.engine.training.models import Models
+from node.engine.training.models import Model, Models
 from node.engine.training.round_data import RunningRound
 from node.engine.training.short_ids import full_ids, owns_files
 from node.engine.training.step import Services
@@ -47,18 +47,23 @@ class ModelRetention:
                 f"for the rounds that it has, run: lepton model list {job.id.hex()[:16]}"
             )
         load = partial(self._models.load, job, training_round, model)
-        await _unless_unobtainable(load, f"the model of training round {training_round}")
-        await self._fetch_optimizer(job, training_round, model)
+        loaded = await _unless_unobtainable(load, f"the model of training round {training_round}")
+        await self._fetch_optimizer(job, training_round, model, loaded)
         return self._store.path(job.id, training_round)
 
-    async def _fetch_optimizer(self, job: JobView, training_round: int, digest: Digest) -> None:
-        """Try to get the server optimizer's state for the job's result, which only `lepton job continue` needs."""
+    async def _fetch_optimizer(self, job: JobView, training_round: int, digest: Digest, model: Model | None) -> None:
+        """Try to get the server optimizer's state for the job's result, which only `lepton job continue` needs.
+
+        Only with the `model` at hand is an existing file verified, and replaced if it is damaged.
+        """
         is_result = job.result is not None and job.result.training_round == training_round
         path = self._store.optimizer_path(job.id, training_round)
-        if job.options.server_optimizer is None or not is_result or await asyncio.to_thread(path.exists):
+        if job.options.server_optimizer is None or not is_result:
+            return
+        if model is None and await asyncio.to_thread(path.exists):
             return
         try:
-            model = await self._models.load(job, training_round, digest, Watch())
+            model = model or await self._models.load(job, training_round, digest, Watch())
             await _unless_unobtainable(partial(self._models.optimizer, job, training_round, model), "it")
         except (LearnerError, OSError) as error:
             self._log(f"cannot store the server optimizer's state of round {training_round}: {error}")
@@ -76,7 +81,7 @@ class ModelRetention:
         for attempt in count(1):
             try:
                 await self._models.store(job, training_round, model, running(), watch)
-                await self._fetch_optimizer(job, training_round, model)
+                await self._fetch_optimizer(job, training_round, model, None)
                 return
             except (LearnerError, OSError) as error:
                 self._log(f"cannot store the model of round {training_round}: {error}")

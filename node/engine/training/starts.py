@@ -67,8 +67,8 @@ class StartFiles:
         """The jobs that have a file or will get one, each with the task that gets it."""
         self._notes: dict[Digest, str] = {}
         self._downloads: dict[Digest, File] = {}
-        self._optimizer_downloads: dict[Digest, File] = {}
         """Incomplete downloads, which the next attempt resumes."""
+        self._optimizer_downloads: dict[Digest, File] = {}
         self._watches: dict[Digest, Watch] = {}
         """The round 0 that is waiting for each file. It also follows a download that began before it."""
 
@@ -240,7 +240,9 @@ class StartFiles:
                 return
             for job in training.jobs_in(view(self._services.state, CONTRACT), JobState.PROPOSED, JobState.PREPARING):
                 if job.proposer == self._services.org and (digest := start_digest(job)) is not None:
-                    expired.discard(_staged_path(self._folder, digest))
+                    optimizer = job.options.server_optimizer
+                    for needed in filter(None, (digest, optimizer and optimizer.start)):
+                        expired.discard(_staged_path(self._folder, needed))
             for path in expired:
                 path.unlink()
 

@@ -1,6 +1,7 @@
 """The server optimizer's state is the same at all members, and reaches only those that may have the model."""
 
 import asyncio
+import os
 from dataclasses import replace
 
 import numpy as np
@@ -114,6 +115,21 @@ async def test_a_continuation_gets_the_state_at_approval_and_only_from_its_own_p
         await world.until(lambda job: job.state is JobState.DONE)
 
         assert path_of(world, "m1", 1).read_bytes()[0] == 2
+
+
+async def test_a_staged_state_does_not_expire_while_its_proposal_needs_it(tmp_path):
+    file = bytes(OptimizerState(ADAM, 600).file)
+    async with StartWorld(tmp_path, 3) as world:
+        await world.members["m0"].stop()
+        world.stage("m0", file)
+        continue_with(world, file)
+        for path in (world.members["m0"].folder / "models" / "starts").iterdir():
+            os.utime(path, (0, 0))
+
+        world.members["m0"].start()
+        await asyncio.sleep(5)
+
+        assert path_of(world, "m0", 0).read_bytes() == file
 
 
 async def test_a_continuation_with_an_invalid_state_fails(tmp_path):
