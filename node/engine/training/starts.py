@@ -240,9 +240,9 @@ class StartFiles:
                 return
             for job in training.jobs_in(view(self._services.state, CONTRACT), JobState.PROPOSED, JobState.PREPARING):
                 if job.proposer == self._services.org and (digest := start_digest(job)) is not None:
-                    optimizer = job.options.server_optimizer
-                    for needed in filter(None, (digest, optimizer and optimizer.start)):
-                        expired.discard(_staged_path(self._folder, needed))
+                    expired.discard(_staged_path(self._folder, digest))
+                    if (optimizer := job.options.server_optimizer) is not None and optimizer.start is not None:
+                        expired.discard(_staged_path(self._folder, optimizer.start))
             for path in expired:
                 path.unlink()
 
