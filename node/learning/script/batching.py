@@ -1,6 +1,7 @@
 """`lepton.batches`: a fixed number of batches in each round, which continue through the data."""
 
 import operator
+import sys
 import weakref
 from collections.abc import Iterable, Iterator, Sized
 from contextlib import suppress
@@ -12,7 +13,7 @@ from torch.utils.data import IterableDataset
 from node.learning.script.environment import ScriptError
 
 LOADERS_MAX: Final = 64
-"""How many loaders keep their position. The least recently used one starts again as after a restart."""
+"""How many loaders keep their position. The least recently used one counts as new."""
 _END: Final = object()
 
 T = TypeVar("T")
@@ -21,17 +22,38 @@ T = TypeVar("T")
 class _Cursor:
     """A position in a loader's endless sequence of epochs."""
 
-    def __init__(self, loader: Iterable[Any], position: int) -> None:
+    def __init__(self, loader: Iterable[Any], steps: int) -> None:
         self.owner: object = None
         """The loader, if it cannot be weakly referenced. Otherwise another object could get its id."""
-        self._epoch, self._to_skip, self._read = 0, position, 0
+        self._epoch, self._to_skip, self._read = 0, _progress.rounds_before * steps, 0
+        self._steps, self._last_round, self._unread = steps, _progress.rounds_begun - 1, 0
         self._iterator: Iterator[Any] | None = None
-        # The length of a stream is only an estimate.
-        if isinstance(loader, Sized) and not isinstance(getattr(loader, "dataset", loader), IterableDataset):
-            with suppress(TypeError, NotImplementedError, ZeroDivisionError):
-                self._epoch, self._to_skip = divmod(position, len(loader))
+        if length := _exact_length(loader):
+            self._epoch, self._to_skip = divmod(self._to_skip, length)
+        elif length is None and _progress.rounds_begun > 1:
+            raise ScriptError(
+                f"lepton.batches got a new {type(loader).__name__} in round {_progress.rounds_before + 1}, and cannot "
+                "know whether it continues the data or starts again. Create it once, before the loop, and use it in "
+                "every round. Put enumerate or tqdm around lepton.batches, not inside it."
+            )
+
+    def begin(self, steps: int) -> None:
+        """Check that the round's number determines the position, because a restart knows nothing else."""
+        if not _progress.rounds_begun:
+            return
+        if self._last_round == _progress.rounds_begun or steps != self._steps:
+            raise ScriptError(
+                "lepton.batches must go through a loader once in each round, with the same `steps_per_round`, or a "
+                "restart would repeat or skip data. For several phases, take them from one "
+                "iter(lepton.batches(...)) with the total of their steps, or give each its own loader."
+            )
+        if unread := self._unread + (_progress.rounds_begun - 1 - self._last_round) * steps:
+            note = f"lepton: this round continues with {unread} batches that were left unread; a restart would not"
+            print(note, file=sys.stderr, flush=True)
+        self._last_round, self._unread = _progress.rounds_begun, steps
 
     def next(self, loader: Iterable[Any]) -> Any:
+        self._unread -= 1
         while True:
             if self._iterator is None:
                 _set_epoch(loader, self._epoch)
@@ -58,6 +80,8 @@ class _Cursor:
 @dataclass(slots=True)
 class _Progress:
     rounds_before: int = 0
+    rounds_begun: int = 0
+    """By this process; 0 outside the loop."""
     cursors: dict[int, _Cursor] = field(default_factory=dict)
     """By the loader's id."""
 
@@ -75,7 +99,8 @@ class RoundBatches(Generic[T]):
         return self._steps
 
     def __iter__(self) -> Iterator[T]:
-        cursor = _cursor_of(self.loader, _progress.rounds_before * self._steps)
+        cursor = _cursor_of(self.loader, self._steps)
+        cursor.begin(self._steps)
         for _ in range(self._steps):
             yield cursor.next(self.loader)
 
@@ -100,7 +125,8 @@ def batches(loader: Iterable[T], *, steps_per_round: int) -> RoundBatches[T]:
         steps_per_round: The number of batches. With gradient accumulation, multiply the optimizer steps by its factor.
 
     Raises:
-        ScriptError: An argument is invalid, or the loader is empty or exhausted.
+        ScriptError: An argument is invalid, the loader is empty or exhausted, a stream is new after the first round,
+            or a loader is used twice in a round or with another `steps_per_round`.
     """
     if not isinstance(loader, Iterable) and not hasattr(loader, "__getitem__"):
         raise ScriptError(f"lepton.batches needs an iterable, such as a DataLoader, got {type(loader).__name__}.")
@@ -119,13 +145,27 @@ def begin_round(number: int, *, is_first: bool) -> None:
     """Note the round, from 1. Batches that were read before the loop's first round don't count."""
     if is_first:
         _progress.cursors.clear()
-    _progress.rounds_before = number - 1
+    _progress.rounds_before, _progress.rounds_begun = number - 1, 1 if is_first else _progress.rounds_begun + 1
 
 
-def _cursor_of(loader: Iterable[Any], position: int) -> _Cursor:
+def end_rounds() -> None:
+    """After the loop, loaders continue without checks, and new ones start at their beginning."""
+    _progress.rounds_before = _progress.rounds_begun = 0
+
+
+def _exact_length(loader: Iterable[Any]) -> int | None:
+    """None for a stream, whose length is only an estimate, also inside tqdm."""
+    inner = getattr(loader, "iterable", loader)
+    if isinstance(loader, Sized) and not isinstance(getattr(inner, "dataset", inner), IterableDataset | Iterator):
+        with suppress(TypeError, NotImplementedError):
+            return len(loader)
+    return None
+
+
+def _cursor_of(loader: Iterable[Any], steps: int) -> _Cursor:
     cursors = _progress.cursors
     if (cursor := cursors.pop(id(loader), None)) is None:
-        cursor = _Cursor(loader, position)
+        cursor = _Cursor(loader, steps)
         try:
             weakref.finalize(loader, cursors.pop, id(loader), None)
         except TypeError:

@@ -11,7 +11,7 @@ from typing import Any, Final, Self
 import torch
 from torch import nn
 
-from node.learning.script.batching import begin_round
+from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.session import Session
@@ -102,6 +102,7 @@ def rounds(
             begin_round(number, is_first=number == 1)
             yield Round(number, default, start)
         measure()
+        end_rounds()
         return
     session = Session(tensors, measure, strays)
     for index, (number, total) in enumerate(session.rounds({**counts, "evaluates": evaluate is not None})):
@@ -109,6 +110,7 @@ def rounds(
         current = Round(number, total, start)
         yield current
         session.loss = None if current.loss is None else _number("The round's `loss`", current.loss)
+    end_rounds()
 
 
 def _count(name: str, value: Any, least: int) -> int:

@@ -10,7 +10,13 @@ from torch import nn
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, IterableDataset
 
 import lepton
-from node.learning.script.batching import begin_round
+from node.learning.script.batching import begin_round, end_rounds
+
+
+@pytest.fixture(autouse=True)
+def outside_the_loop():
+    yield
+    end_rounds()
 
 
 class Stream(IterableDataset):
@@ -79,6 +85,51 @@ def test_a_loader_that_is_made_in_each_round_continues_and_is_freed():
     gc.collect()
 
     assert (seen, len(loaders)) == (list(range(6)), 1)
+
+
+@pytest.mark.parametrize("wrap", [enumerate, lambda stream: iter(stream.__next__, None)])
+def test_a_stream_that_is_made_in_each_round_is_rejected_before_it_loses_data(wrap):
+    stream = itertools.count()
+    begin_round(1, is_first=True)
+    list(lepton.batches(wrap(stream), steps_per_round=3))
+    begin_round(2, is_first=False)
+
+    with pytest.raises(lepton.ScriptError, match=r"in round 2, .* Create it once, before the loop"):
+        list(lepton.batches(wrap(stream), steps_per_round=3))
+    assert next(stream) == 3
+
+
+@pytest.mark.parametrize(("is_next_round", "steps"), [(False, 3), (True, 4)])
+def test_a_position_that_a_restart_cannot_find_is_rejected(is_next_round, steps):
+    loader = DataLoader(range(100))
+    begin_round(1, is_first=True)
+    list(lepton.batches(loader, steps_per_round=3))
+    if is_next_round:
+        begin_round(2, is_first=False)
+
+    with pytest.raises(lepton.ScriptError, match="once in each round, with the same"):
+        list(lepton.batches(loader, steps_per_round=steps))
+
+
+def test_a_repeated_round_continues_and_unread_batches_are_reported(capsys):
+    loader = lepton.batches(itertools.count(), steps_per_round=3)
+    begin_round(2, is_first=True)
+    seen = list(loader)
+    begin_round(2, is_first=False)
+    seen.append(next(iter(loader)))
+    assert not capsys.readouterr().err
+    begin_round(3, is_first=False)
+
+    assert [*seen, *loader] == list(range(3, 10))
+    assert "2 batches that were left unread" in capsys.readouterr().err
+
+
+def test_it_is_unrestricted_after_the_loop():
+    loader = lepton.batches(itertools.count(), steps_per_round=1)
+
+    seen = [batch for _ in lepton.rounds(nn.Linear(1, 1), examples=9, default=2) for batch in loader]
+
+    assert [*seen, *loader, *loader, *lepton.batches(itertools.count(), steps_per_round=1)] == [0, 1, 2, 3, 0]
 
 
 @pytest.mark.parametrize(
