@@ -3,9 +3,12 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
+
+WARNING: Final = "WARNING: "
+"""Marks a note that casts doubt on the result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,11 @@ class Simulation:
         """The selected model's mean score, which a hyperparameter search optimizes. None without validation rows."""
         return self.best.score
 
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The notes that cast doubt on the result, such as that a site never opened its data."""
+        return tuple(note.replace(WARNING, "") for note in self.notes if WARNING in note)
+
     def to_json(self) -> dict[str, Any]:
         """Everything but the model, as `lepton simulate --json` prints it."""
         return {"score": self.score} | {name: value for name, value in asdict(self).items() if name != "model"}
@@ -100,7 +108,10 @@ class Simulation:
         ]
         direction = "higher" if self.maximize else "lower"
         heading = f"{title}. Validation {self.metric} ({direction} is better):"
-        return f"{heading}\n{table([['site', *columns], *rows])}"
+        lines = [heading, table([["site", *columns], *rows])]
+        if absent := [site for site in self.sites if site not in self.best.scores]:
+            lines.append(f"Means leave out the sites that have no {self.metric}: {', '.join(absent)}.")
+        return "\n".join(lines)
 
     def _column(self, scores: Scores) -> list[float | None]:
         return [*map(scores.scores.get, self.sites), scores.score]
