@@ -14,7 +14,7 @@ from node.cli.boosting import RoundLines, activity, outcome_lines, progress_cell
 from node.cli.common import call_member
 from node.cli.job import JobId
 from node.cli.jobstatus import Notices, job_state, local_error, missing_approvals, unused_rows
-from node.cli.metrics import round_line
+from node.cli.metrics import round_line, rounding_note
 from node.learning.spec.job import JobSpec
 
 
@@ -40,6 +40,10 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     if json:
         return
     lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
+    if any(entry["members"] for entry in ended["figures"]):
+        lines.append(rounding_note(ended))
+    if not boosting and ended["model_round"] is not None:
+        lines.append(f"The result is the model of round {ended['model_round']}.")
     lines.append(f"Training finished. Model SHA-256: {ended['model']}")
     if ended["model_path"] is not None and not context.obj.remote:
         lines.append(f"Saved to {ended['model_path']}")

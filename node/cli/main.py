@@ -110,7 +110,7 @@ def main() -> None:
     # No core dumps, which would write decrypted keys to disk. Child processes inherit the limit.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
-        lepton()
+        lepton(prog_name="lepton")
     except EXPLAINED as error:
         # The message may quote a file or another member, so it is sanitized.
         advice = explain_permission_error(error)

@@ -22,6 +22,12 @@ def metric_name(job: Mapping[str, Any]) -> str:
     return JobSpec.from_json(job.get("recipe")).selection.title
 
 
+def rounding_note(job: Mapping[str, Any]) -> str:
+    """How coarse the published scores are."""
+    grid = "0.02" if JobSpec.from_json(job.get("recipe")).selection.is_proportion else "2%"
+    return f"Members round the scores that they publish to steps of {grid} or more. In a tie, the later model wins."
+
+
 def metric_value(entry: Mapping[str, Any]) -> float | None:
     """A round's metric over all members, or this member's own if there is no overall value."""
     overall: float | None = entry["together"]
@@ -77,6 +83,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     title = f"{metric_name(job)} on held-out rows{direction}"
     if orgs:
         print_table(title, ["member", "training rows", *columns], rows)
+        console.print(rounding_note(job), markup=False, highlight=False, soft_wrap=True)
         if omitted := [org for org in job["participants"] if org in job["rows"] and org not in orgs]:
             console.print(
                 f"No published score from {', '.join(omitted)}. A member publishes one only for rounds that it takes "

@@ -39,7 +39,7 @@ from node.local.run import (
     watch,
 )
 from node.local.screen import Screen, counted, print_line, short_path, show_comparison
-from node.local.script import score_lines, script_scenario, wait_for_scripts
+from node.local.script import result_scores, score_lines, script_scenario, wait_for_scripts
 from node.local.signals import until_signalled
 from node.local.study import has_tables, start_study
 from node.local.trees import with_trees
@@ -156,7 +156,8 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                 study_note = await _start_study(cluster, scenario, shares)
             ended = await settle(cluster, job)
             await _say_ending(screen, cluster, job, ended, rounds)
-            for line in await score_lines(cluster, ended.statuses, job) if scenario.spec.family.is_resident else ():
+            scores = await result_scores(cluster, ended.statuses, job) if scenario.spec.family.is_resident else None
+            for line in score_lines(scores) if scores else ():
                 screen.say(line)
             with (
                 program_output(root / "baselines.log", screen.say),
@@ -171,7 +172,7 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                     screen.step,
                     screen.say,
                 )
-        _report(console, options, scenario, rounds, cluster, ended, comparison, time.monotonic() - started)
+        _report(console, options, scenario, rounds, cluster, ended, comparison, scores, time.monotonic() - started)
         return 0
     finally:
         if options.keep and approved:
@@ -201,7 +202,8 @@ async def _start_study(cluster: ProcessCluster, scenario: Scenario, shares: list
     try:
         _, study = await start_study(cluster, scenario, shares)
     except ExplainedError as error:
-        return f"\nIt has no study for statistics: {error}"
+        # A script's data need not be a table, whatever its suffix.
+        return "" if scenario.spec.family.owns_loop else f"\nIt has no study for statistics: {error}"
     columns = list(study.plan.columns)[:3]
     command = shlex.join(["--dir", str(cluster.folder(cluster.orgs[0])), "stats", "table1", *columns])
     return f"\nIt has an approved study. For a first federated statistic, run:\n  {_lepton()} {command}"
@@ -251,6 +253,7 @@ def _report(
     cluster: ProcessCluster,
     ended: Ended,
     comparison: Comparison | None,
+    scores: Mapping[str, Any] | None,
     seconds: float,
 ) -> None:
     head = next(iter(ended.statuses.values()))
@@ -267,7 +270,7 @@ def _report(
         show_comparison(console, comparison, scenario.spec.selection)
     if options.json is not None:
         content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
-        options.json.write_text(json.dumps(content, indent=2) + "\n")
+        options.json.write_text(json.dumps(content | ({"validation": scores} if scores else {}), indent=2) + "\n")
 
 
 def as_json(

@@ -1,9 +1,10 @@
 """Runs a training script on a local network, for `lepton spawn --script`."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Any
 
 from node.app.folder.settings import Folder
 from node.authoring.drafts.script import draft_script
@@ -30,17 +31,24 @@ def script_scenario(
     return drafted_scenario(script.stem, draft, data, count)
 
 
-async def score_lines(cluster: ProcessCluster, orgs: Iterable[str], job: bytes) -> list[str]:
-    """Each member's own metrics of the job's result. Empty if the script evaluates nothing."""
-    lines, number = [], None
+async def result_scores(cluster: ProcessCluster, orgs: Iterable[str], job: bytes) -> dict[str, Any] | None:
+    """The result's round, its published score, and each member's own metrics. None if the script evaluates nothing."""
+    members, scores = {}, None
     for org in sorted(orgs):
         async with cluster.client(org) as client:
             result = next((version for version in await client.models(job) if version["is_result"]), None)
         if result is not None and (here := result["here"]) is not None:
-            metrics = ", ".join(f"{name} {format_metric(value)}" for name, value in here["metrics"].items())
-            lines.append(f"  {org}: {metrics}")
-            number = result["training_round"]
-    return lines and [f"Validation of the result, the model of round {number}:", *lines]
+            members[org] = here["metrics"]
+            scores = {"round": result["training_round"], "published_score": result["together"], "members": members}
+    return scores
+
+
+def score_lines(scores: Mapping[str, Any]) -> list[str]:
+    """The text form of `result_scores`."""
+    lines = [f"Validation of the result, the model of round {scores['round']}:"]
+    for org, metrics in scores["members"].items():
+        lines.append(f"  {org}: " + ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items()))
+    return lines
 
 
 async def wait_for_scripts(cluster: ProcessCluster, job: bytes) -> None:

@@ -61,7 +61,10 @@ def precision_report(
             step = _step(max_update) / (STATISTICS_SCALE if Span(start, start + size) in fine else 1)
             report.append(_measure(name, base[start : start + size], new[start : start + size], max_update, step))
         start += size
-    return tuple(tensor for tensor in report if tensor.clipped or tensor.underflows)
+    # A bias before a normalization layer has no gradient, and changes only by rounding errors while its weight learns.
+    learning = {tensor.name for tensor in report if tensor.changed and not tensor.underflows}
+    idle = {f"{name.removesuffix('weight')}bias" for name in learning if name.endswith("weight")}
+    return tuple(tensor for tensor in report if tensor.clipped or (tensor.underflows and tensor.name not in idle))
 
 
 def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tuple[str, ...]:

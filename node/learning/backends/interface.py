@@ -207,8 +207,8 @@ class Backend(ABC, Generic[Data]):
     def evaluate(self, data: Data, parameters: bytes) -> Evaluation | None:
         """The model's metrics on the held-out rows; None if there are none."""
 
-    def resume(self, first_round: int | None, local: bytes | None) -> None:
-        """Receive the number of the job's first round and a `Contribution.local`, if a request has them."""
+    def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
+        """Receive the job's first round, a `Contribution.local` and the round to train, if a request has them."""
 
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End a job with its final model, or a dry run with None."""

@@ -25,7 +25,8 @@ from node.ml.ports import LOCAL_BYTES_MAX, LearnerError
 class ScriptBackend(NetworkBackend):
     """Passes a script the tensors that stay at this member, and ends its loop."""
 
-    def resume(self, first_round: int | None, local: bytes | None) -> None:
+    def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
+        site.model_round = None if training_round is None else training_round - 1
         if first_round is not None:
             site.first_round = first_round
         if local is not None:

@@ -87,18 +87,19 @@ def rounds(
     # Otherwise `torch.load` would reject a checkpoint that holds a `Round`.
     torch.serialization.add_safe_globals([int])
 
-    def measure(secret_seeds: bool = False) -> dict[str, float]:
+    def measure(secret_seeds: bool = False, model_round: int | None = None) -> dict[str, float]:
         if evaluate is None:
             return {}
         with evaluation_mode(model, secret_seeds=secret_seeds):
             metrics = _metrics(evaluate())
         shown = ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items())
-        print(f"lepton: validation: {shown}", file=sys.stderr, flush=True)
+        which = "" if model_round is None else f" of round {model_round}'s model"
+        print(f"lepton: validation{which}: {shown}", file=sys.stderr, flush=True)
         return metrics
 
     if not in_job():
         for number in range(1, default + 1):
-            measure()
+            measure(model_round=number - 1)
             begin_round(number, is_first=number == 1)
             yield Round(number, default, start)
         measure()

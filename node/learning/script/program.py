@@ -38,6 +38,8 @@ class Site:
     """The tensors that stay at this member, in safetensors format. Training replaces them."""
     first_round: int = 1
     """The job's first round, which is later if it continues another."""
+    model_round: int | None = None
+    """The round of the model that training starts from. None outside a round."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     process: ScriptProcess | None = field(default=None, repr=False)
     state: bytes = b""
@@ -88,6 +90,7 @@ class ScriptProgram:
         request = {
             "do": "train",
             "round": config["round"],
+            "model_round": site.model_round,
             "first_round": site.first_round,
             "pools_statistics": os.environ.get(PARTITION_VARIABLE, "0/1") != "0/1",
             "allows_strays": VERSION_SETTING not in config,
@@ -104,7 +107,7 @@ class ScriptProgram:
 
     def evaluate(self, model: StandIn, batches: Any, config: Config) -> dict[str, float]:
         """Have the script evaluate the model."""
-        return numbers_in(dict(self._call({"do": "evaluate"}, model)[0]["metrics"]))
+        return numbers_in(dict(self._call({"do": "evaluate", "model_round": site.model_round}, model)[0]["metrics"]))
 
     def finish(self, model: StandIn | None) -> None:
         """End the script's loop with this model, or else the last one, and wait for the rest of the script."""

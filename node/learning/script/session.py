@@ -34,9 +34,9 @@ class Session:
     """The script's only loop over rounds."""
 
     def __init__(
-        self, tensors: ModelTensors, measure: Callable[[bool], dict[str, float]], strays: StrayParameters
+        self, tensors: ModelTensors, measure: Callable[[bool, int | None], dict[str, float]], strays: StrayParameters
     ) -> None:
-        """`measure` evaluates the model, given whether to use secret seeds."""
+        """`measure` evaluates the model, given whether to use secret seeds, and the model's round if known."""
         if not channels or channels[0].process_id != os.getpid():
             raise ScriptError("Call lepton.rounds in the script's own process, not in one that it starts.")
         if channels[0].is_used:
@@ -90,7 +90,7 @@ class Session:
         """Load and evaluate a state, unless the model already holds it."""
         if state != self._loaded or self._metrics is None:
             self._tensors.load(*state)
-            self._loaded, self._metrics = state, self._measure(request["secret_seeds"])
+            self._loaded, self._metrics = state, self._measure(request["secret_seeds"], request.get("model_round"))
         return {name: value for name, value in self._metrics.items() if math.isfinite(value)}
 
     def _begin(self, number: int, secret_seeds: bool, first_round: int) -> None:

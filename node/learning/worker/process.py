@@ -104,7 +104,8 @@ class Worker:
             os.environ[PARTITION_VARIABLE] = request.partition
         if request.total_rounds is not None:
             os.environ[ROUNDS_VARIABLE] = str(request.total_rounds)
-        backend.resume(request.first_round, parts.pop(1) if request.has_local else None)
+        training_round = request.training_round if isinstance(request, TrainRequest) else None
+        backend.resume(request.first_round, parts.pop(1) if request.has_local else None, training_round)
         try:
             if isinstance(request, TrainRequest) and self._rank is not None:
                 # Rank 0 reads a reply only if this rank fails.

@@ -70,6 +70,7 @@ def test_the_result_is_shown_by_member_and_together_with_counts():
     assert together.replace("│", " ").split() == ["overall", "1,600", "0.500", "0.840", "0.800"]
     assert any("round 2 (result)" in line for line in lines)
     assert any("0.800 (95% CI 0.70 to 0.90)" in line for line in lines)
+    assert any("round the scores that they publish to steps of 0.02" in line for line in lines)
     (cid,) = [line for line in lines if "cid" in line]
     assert cid.startswith("No published score from cid.")
     assert "at least 50 held-out examples" in cid

@@ -32,3 +32,12 @@ def test_the_notes_name_clipped_and_underflowing_tensors_except_batch_norm_stati
 def test_a_suitable_max_update_removes_its_note():
     assert ["resolution" in note for note in notes(8.0)] == [True]
     assert ["resolution" in note for note in notes(0.01)] == [False]
+
+
+def test_a_bias_underflows_only_if_its_weight_does_not_learn():
+    changes = {"a.weight": 0.1, "a.bias": 1e-9, "b.weight": 1e-9, "b.bias": 1e-9, "c.weight": 0, "c.bias": 1e-9}
+    new = np.array(list(changes.values()), np.float32)
+
+    report = precision_report(np.zeros_like(new), new, [(name, 1) for name in changes], 4.0)
+
+    assert [tensor.name for tensor in report] == ["b.weight", "b.bias", "c.bias"]

@@ -5,16 +5,20 @@ A robust job trims its `faulty` highest and lowest metrics, and no member counts
 """
 
 from collections.abc import Mapping
+from typing import TypeVar
 
 from node.base.types import OrgId
 from node.ml.selection import Selection, exact_values
+
+Name = TypeVar("Name", bound=str)
+Score = TypeVar("Score", int, float)
 
 
 def published_score(
     steps: Mapping[OrgId, int], rows: Mapping[OrgId, int], faulty: int, selection: Selection
 ) -> float | None:
     """The score of a model for which members reported these steps; None if there are too few reports."""
-    counted = _counted(steps, rows, faulty)
+    counted = counted_reports(steps, rows, faulty)
     total = sum(weight for _, weight in counted)
     return sum(selection.value_of(one) * weight for one, weight in counted) / total if total else None
 
@@ -27,7 +31,7 @@ def compare(new: Mapping[OrgId, int], old: Mapping[OrgId, int], rows: Mapping[Or
     keep an untrained model as the result by withholding its reports.
     """
     common = sorted(new.keys() & old.keys())
-    sides = [_counted({org: steps[org] for org in common}, rows, faulty) for steps in (new, old)]
+    sides = [counted_reports({org: steps[org] for org in common}, rows, faulty) for steps in (new, old)]
     if not sides[0]:
         return 1
     values = exact_values({steps for side in sides for steps, _ in side})
@@ -37,7 +41,7 @@ def compare(new: Mapping[OrgId, int], old: Mapping[OrgId, int], rows: Mapping[Or
     return (difference > 0) - (difference < 0)
 
 
-def _counted(steps: Mapping[OrgId, int], rows: Mapping[OrgId, int], faulty: int) -> list[tuple[int, int]]:
+def counted_reports(steps: Mapping[Name, Score], rows: Mapping[Name, int], faulty: int) -> list[tuple[Score, int]]:
     """The steps and weight of each report that counts."""
     if not faulty:
         return [(one, rows[org]) for org, one in steps.items()]
