@@ -197,9 +197,9 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
-    charge = confirmed_unit = ""
+    shown, confirmed_unit = list[str](), ""
     if not json:
-        charge, confirmed_unit = call_member(
+        shown, confirmed_unit = call_member(
             context.obj, lambda member: review_approval(member, job, dataset, ask=not yes)
         )
 
@@ -216,7 +216,7 @@ def approve(
             read_as=read_as or (),
             comment=comment,
         )
-        return replace(outcome, notes=tuple(note for note in outcome.notes if note != charge))
+        return replace(outcome, notes=tuple(note for note in outcome.notes if note not in shown))
 
     publish(context.obj, submit, json=json, done=lambda _: "" if json else _approval_summary(context.obj, job))
 

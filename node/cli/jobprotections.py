@@ -34,23 +34,25 @@ def print_averaging(job: Mapping[str, Any]) -> None:
             print_text(f"{topic}: {text}.")
 
 
-def print_waived_protections(recipe: Any) -> None:
-    """Print the small-group protections that do not apply to a job. An invalid recipe cannot be approved anyway."""
+def print_waived_protections(recipe: Any) -> list[str]:
+    """Print and return the small-group protections that a job lacks. An invalid recipe cannot be approved anyway."""
     with suppress(LearnerError):
-        for line in waived_protections(JobSpec.from_json(recipe).recipe):
+        for line in (lines := waived_protections(JobSpec.from_json(recipe).recipe)):
             print_note(line)
+        return lines
+    return []
 
 
-async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> tuple[str, str]:
+async def review_approval(member: Member, job: str, data_set: str, *, ask: bool) -> tuple[list[str], str]:
     """Show what approving a job with this data set ("" for a file) means. With `ask`, confirm it on a terminal.
 
-    Returns the summary of the charge, which the approval's notes repeat, and the privacy unit if it was confirmed.
+    Returns what it has shown that the approval's notes may repeat, and the privacy unit if it was confirmed.
     Raises `CommandError` if the user declines, and `DaemonRefused` if the data set's budget does not allow the job.
     """
     details = await member.jobs.get(job)
     if details["state"] != "proposed":
         # The approval itself will fail with the reason.
-        return "", ""
+        return [], ""
     charge = await member.privacy.charge_summary(details["id"], data_set)
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
@@ -58,21 +60,21 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
         print_table(details["name"], ["", ""], about)
     print_protections({**details["protections"], **({"budget": budget} if budget else {})})
     print_averaging(details)
-    print_waived_protections(details["recipe"])
+    shown = [charge, *print_waived_protections(details["recipe"]), *details["notes"]]
     if constraints := constraint_rows(JobSpec.from_json(details["recipe"])):
         print_table("model", ["", ""], constraints)
     for note in details["notes"]:
         print_note(note)
     # Without a terminal, running the command is the consent, as scripts expect.
     if not (ask and _is_interactive()):
-        return charge, ""
+        return shown, ""
     question, unit = f"Approve job {details['id'][:16]} and train on your data?", details["privacy_unit"] or ""
     if unit:
         question = f"This confirms that {unit!r} identifies a person, and publishes its number of values. {question}"
     with interruptible():
         if not typer.confirm(question):
             raise CommandError("cancelled; the job was not approved")
-    return charge, unit
+    return shown, unit
 
 
 def _is_interactive() -> bool:

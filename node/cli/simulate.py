@@ -2,6 +2,7 @@
 
 import sys
 import tomllib
+import warnings
 from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Annotated, Any
@@ -65,7 +66,7 @@ def simulate(
     real: Real = None,
     read_as: ReadAs = None,
     device: Annotated[str, Option(help="auto, cpu, cuda or mps, as in a member's settings.")] = "auto",
-    quiet: Annotated[bool, Option("--quiet", help="Print only the result.")] = False,
+    quiet: Annotated[bool, Option("--quiet", help="Print only the result and warnings.")] = False,
     json: Json = False,
 ) -> None:
     """Debug and tune a job on this machine, without daemons.
@@ -83,7 +84,7 @@ def simulate(
     from node.simulation.request import SimulationError
 
     try:
-        with redirect_stdout(sys.stderr if json else sys.stdout):
+        with redirect_stdout(sys.stderr if json else sys.stdout), warnings.catch_warnings(action="ignore"):
             result = client.simulate(
                 job,
                 data or (),
@@ -114,6 +115,9 @@ def simulate(
         print_json(result.to_json())
     else:
         print_text(str(result) + ("" if out is None else f"\nWrote {out}"))
+    with redirect_stdout(sys.stderr):
+        for warning in result.warnings:
+            print_text(f"warning: {warning}")
 
 
 def _setting(text: str) -> tuple[str, Any]:

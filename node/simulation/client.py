@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -87,7 +88,7 @@ def simulate(
         out: Write the model: Lepton's model file (.safetensors), a state dict (.pt), ONNX, or XGBoost's .json.
         outputs: Keep the files that the sites write, in a folder for each inside this one.
         device: auto, cpu, cuda or mps, as in a member's settings.
-        quiet: Print nothing, unless a site reaches a breakpoint.
+        quiet: Print nothing, unless a site reaches a breakpoint. `Simulation.warnings` still go to `warnings.warn`.
 
     Raises:
         SimulationError: The job or the data is invalid, or a site failed.
@@ -128,6 +129,8 @@ def simulate(
         else:
             result = pickle.loads(Path(scratch, RESULT_FILE).read_bytes())  # noqa: S301 - written by the host
     if isinstance(result, Simulation):
+        for warning in result.warnings:
+            warnings.warn(warning, stacklevel=2)
         return result
     if hidden:
         result.add_note(hidden.rstrip())

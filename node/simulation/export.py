@@ -41,6 +41,8 @@ def export(job: Job, model: bytes, number: int, first: SimulatedSite, out: Path,
         content = _in_worker(job, model, number, first, export_format(out))
         if job.spec.family.is_resident and excluded_tensors(model):
             note(f"The excluded layers in {out} are those of {first.org}.")
+        if job.spec.has_columns and export_format(out) is Feature.STATE_DICT:
+            note(f"{out} lacks the scaling and encoding of the columns. A .onnx or {MODEL_SUFFIX} file has them.")
     with atomic_write(out, mode=0o666) as file:
         file.write(content)
 

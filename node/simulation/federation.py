@@ -18,6 +18,7 @@ from node.engine.training.algorithms import algorithm_of
 from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
 from node.learning.spec.privacy import delta_warnings
+from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts import training
 from node.ledger.contracts.training import JobState, JobView, Phase, TrainingRound
@@ -28,7 +29,7 @@ from node.simulation.contract import JOB, TrainingContract
 from node.simulation.jobs import Job
 from node.simulation.partition import SiteData
 from node.simulation.request import SimulationError
-from node.simulation.result import RoundScores, Scores, SiteShare
+from node.simulation.result import WARNING, RoundScores, Scores, SiteShare
 from node.simulation.sites import SimulatedSite
 
 _ROOT: Final = Digest(bytes([2]) * 32)
@@ -141,7 +142,12 @@ class Federation:
             self._contract.call(site.org, "approve", approval)
         outside = [f"column {name}: {reason}" for name, reason in statistics.outside.items()]
         warnings = delta_warnings(job.terms.recipe, statistics.rows)
-        return [statistics.suspected_codes, *outside, *statistics.reading, *statistics.notes, *warnings]
+        # These tell a member what it agrees to, whatever its data.
+        routine = (OWN_COUNTS_NOTE, *waived_protections(self._job.spec.recipe))
+        notes = [note for note in statistics.notes if note not in routine]
+        if not self._job.request.data:
+            notes = [note for note in notes if not note.startswith(WARNING)]
+        return [statistics.suspected_codes, *outside, *statistics.reading, *notes, *warnings]
 
     async def _commit(self, site: SimulatedSite, job: JobView, record: TrainingRound) -> CommittedUpdate | None:
         """Have the site evaluate the base model and train. The evaluation round has no update."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from node.authoring.drafts.script import draft_script, portable_argument
 from node.authoring.drafts.script_sources import script_sources
+from node.authoring.drafts.variables import variable_notes
 from node.authoring.files.job_forms import advice_for_unknown
 from node.authoring.files.jobfile import JobFile, JobProposal, check_document, read_job_file
 from node.authoring.files.protection_tables import AggregationTable
@@ -24,6 +25,7 @@ from node.simulation.partition import SiteData, sites_of
 from node.simulation.preloading import preload
 from node.simulation.processes import reserve_script_process
 from node.simulation.request import Request, SimulationError
+from node.simulation.result import WARNING
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,8 @@ class Job:
     document: Mapping[str, Any]
     """Its contents, with the request's settings."""
     proposal: JobProposal
+    sites: tuple[SiteData, ...]
+    """All sites of the simulation."""
     partitions: tuple[OrgId, ...]
     """The sites among which a program may divide its data."""
     source: str | None
@@ -98,8 +102,14 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
         raise SimulationError("a job that continues another cannot be simulated; remove `start` from [recipe]")
     source = None if spec.program is None else spec.program.source
     if script is None:
-        preload(spec.family, *_modules_of(spec))
-    return Job(request, file, document, proposal, tuple(OrgId(site.name) for site in sites), source, script), sites
+        modules, entry = _modules_of(spec)
+        for line in variable_notes(
+            [*modules.values(), *(map(str, spec.program.config.values()) if spec.program else ())]
+        ):
+            note(line)
+        preload(spec.family, modules, entry)
+    partitions = tuple(OrgId(site.name) for site in sites)
+    return Job(request, file, document, proposal, tuple(sites), partitions, source, script), sites
 
 
 def _modules_of(spec: JobSpec) -> tuple[dict[str, str], str]:
@@ -143,7 +153,7 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    return [line for line in draft.notes if "--file" in line or "stay at each member" in line]
+    return [line for line in draft.notes if any(mark in line for mark in ("--file", "stay at each member", WARNING))]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

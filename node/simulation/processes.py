@@ -21,6 +21,7 @@ from weakref import WeakSet
 
 from node.learning.script.process import Child, starters
 from node.simulation import console
+from node.simulation.separation import Separation
 
 FORK_VARIABLE: Final = "LEPTON_SIMULATION_FORK"
 """Set it to 0 to start a new interpreter for each site on Linux too."""
@@ -63,19 +64,19 @@ def end_process(child: Child) -> None:
             pipe.close()
 
 
-def reserve_script_process(speaker: str, script: Path | None) -> None:
+def reserve_script_process(speaker: str, script: Path | None, separation: Separation | None = None) -> None:
     """Start the process for the next script now, while this one is still pristine. `script` replaces the job's copy."""
     waiting = [start_process()]
 
     def start(arguments: Sequence[str], environment: Mapping[str, str], cwd: Path | None) -> Child:
         words = [str(script or arguments[0]), *arguments[1:]]
         child = waiting.pop() if waiting else start_process()
-        return run_in(child, speaker, _run_script, words, dict(environment), cwd or Path.cwd())
+        return run_in(child, speaker, _run_script, words, dict(environment), cwd or Path.cwd(), separation)
 
     starters.append(start)
 
 
-def _run_script(arguments: list[str], environment: Mapping[str, str], cwd: Path) -> None:
+def _run_script(arguments: list[str], environment: Mapping[str, str], cwd: Path, separation: Separation | None) -> None:
     import torch
 
     from node.learning.script import runner
@@ -85,6 +86,8 @@ def _run_script(arguments: list[str], environment: Mapping[str, str], cwd: Path)
     os.environ.update(environment)
     torch.set_num_threads(int(environment["OMP_NUM_THREADS"]))
     sys.argv, sys.dont_write_bytecode = ["runner", *arguments], True
+    if separation is not None:
+        separation.enforce()
     runner.main(*random_state)
 
 

@@ -26,6 +26,7 @@ from node.simulation import console
 from node.simulation.jobs import Job
 from node.simulation.partition import SiteData
 from node.simulation.processes import end_process, reserve_script_process, run_in, start_process
+from node.simulation.separation import Separation, as_prefix
 
 T = TypeVar("T")
 
@@ -46,12 +47,12 @@ class SiteWorker:
     busy = False
     notes: tuple[str, ...] = ()
 
-    def __init__(self, speaker: str, job: Job, outputs: Path) -> None:
+    def __init__(self, speaker: str, job: Job, data: Path, outputs: Path) -> None:
         self._speaker, self._source = speaker, job.source
         self._loaded: tuple[bytes, Path | None] | None = None
         outputs.mkdir(parents=True, exist_ok=True)
         arguments = (speaker, site_environment(job), outputs, job.spec.family.is_resident, job.script)
-        self._process = run_in(start_process(), speaker, _serve, *arguments)
+        self._process = run_in(start_process(), speaker, _serve, *arguments, _separation(job, data, outputs))
         self.process_id = self._process.pid
 
     def worked_s(self) -> None:
@@ -110,14 +111,34 @@ class SiteWorker:
         end_process(self._process)
 
 
-def _serve(speaker: str, environment: dict[str, str], outputs: Path, is_script: bool, script: Path | None) -> None:
+def _separation(job: Job, data: Path, outputs: Path) -> Separation:
+    own = [data, outputs, *(path.resolve() for path in job.request.files)]
+    owners = {path.resolve(): "the undivided table" for _, path in job.request.data}
+    owners |= {site.path: f"the data of {site.name}" for site in job.sites}
+    # A folder that also holds the code or this site's data is not only another site's.
+    needed = (data, job.request.job.resolve())
+    foreign = {
+        as_prefix(path): owner for path, owner in owners.items() if not any(one.is_relative_to(path) for one in needed)
+    }
+    return Separation(tuple(map(as_prefix, own)), foreign)
+
+
+def _serve(
+    speaker: str,
+    environment: dict[str, str],
+    outputs: Path,
+    is_script: bool,
+    script: Path | None,
+    separation: Separation,
+) -> None:
     os.environ.update(environment)
     os.chdir(outputs)
     if is_script:
-        reserve_script_process(speaker, script)
+        reserve_script_process(speaker, script, separation)
     from node.learning.worker import process
 
     del sys.argv[1:]
+    separation.enforce()
     process.main()
 
 
@@ -136,7 +157,7 @@ class SimulatedSite:
         self.losses: dict[int, float] = {}
         self.warnings: list[str] = []
         self._seed = job.request.seed
-        self.worker = SiteWorker(speaker, job, self.outputs)
+        self.worker = SiteWorker(speaker, job, data.path, self.outputs)
 
         async def read_as(_job: Digest) -> Sequence[str]:
             return data.read_as

@@ -222,3 +222,61 @@ def test_masks_change_only_the_rounding_and_noise_changes_every_run(table):
 def test_invalid_options_are_explained(table, options, message):
     with pytest.raises(lepton.SimulationError, match=message):
         lepton.simulate(job_file(table, tree_job()), table, **options)
+
+
+def test_a_site_cannot_open_the_data_of_another(write_script, tmp_path):
+    write_script(f"torch.load({str(tmp_path / 'north.pt')!r})")
+
+    with pytest.raises(lepton.SimulationError, match=r"south failed .*north.pt, which is the data of north.*data_path"):
+        lepton.simulate("train.py", ["north.pt", "south.pt"], arguments=[0.05], quiet=True)
+
+
+@pytest.fixture
+def doubtful_script(write_script, tmp_path, monkeypatch):
+    """It ignores its data, and reads a variable."""
+    monkeypatch.setenv("NOISE_SCALE", "s3cret")
+    source = SCRIPT.replace("torch.load(lepton.data_path())", "torch.ones(9, 4), torch.ones(9, 1)")
+    (tmp_path / "train.py").write_text(source.replace("INSIDE", 'os.getenv("NOISE_SCALE")'))
+
+
+def test_quiet_keeps_the_warnings(doubtful_script):
+    with pytest.warns(UserWarning, match="NOISE_SCALE|all sites: .* without opening your data") as caught:
+        result = lepton.simulate("train.py", ["north.pt", "south.pt"], arguments=[0.05], quiet=True)
+
+    assert [warning.filename for warning in caught] == [__file__] * 2
+    assert not any(text in note for note in result.notes for text in ("s3cret", "has no label", "minimum row counts"))
+
+
+@pytest.mark.long
+def test_the_quiet_command_prints_each_warning_once(doubtful_script):
+    ended = subprocess.run(command("--quiet", "--json"), capture_output=True, text=True, check=True)
+
+    assert json.loads(ended.stdout)["score"] is not None
+    assert [ended.stderr.count(text) for text in ("warning: ", "NOISE_SCALE", "without opening")] == [2, 1, 1]
+
+
+@pytest.mark.long
+def test_a_local_only_baseline_has_no_server_optimizer(table):
+    file = job_file(table, network_job(MLP, rounds=2))
+
+    plain, yogi = (
+        lepton.simulate(file, table, sites=2, baselines=True, settings=settings, quiet=True)
+        for settings in ({}, {"aggregation.server_optimizer": "yogi"})
+    )
+
+    assert plain.model != yogi.model
+    assert plain.baselines.local == yogi.baselines.local
+
+
+@pytest.mark.long
+def test_partial_means_counts_and_exports_are_explained(table, tmp_path, capsys):
+    for name, positives in {"rare.csv": 4, "none.csv": 0}.items():
+        lines = [f"{at / 200},{at / 100},oslo,{int(at < positives)}\n" for at in range(200)]
+        (tmp_path / name).write_text("x,z,city,late\n" + "".join(lines))
+    job = job_file(table, network_job(MLP, rounds=1))
+
+    result = lepton.simulate(job, tmp_path.glob("*.csv"), out=tmp_path / "model.pt")
+
+    assert "Means leave out the sites that have no auc: none" in str(result)
+    assert "include the rows of excluded labels" in capsys.readouterr().out
+    assert "model.pt lacks the scaling" in result.notes[-1]

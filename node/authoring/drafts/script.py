@@ -10,6 +10,7 @@ from typing import Final
 
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
+from node.authoring.drafts.variables import variable_notes
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script.environment import ScriptError
@@ -109,6 +110,10 @@ def draft_script(
         }
         recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
         notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts), *_file_notes(configs, unsent))
+        settings = [
+            path.read_text(errors="replace") for path in draft.extra.values() if path.suffix in (".yaml", ".yml")
+        ]
+        notes += tuple(variable_notes([*sources.values(), *settings, *words]))
         title = name or script.stem
         config = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
         lines = [
@@ -150,12 +155,15 @@ def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[
 def portable_argument(word: str, data: Path, extra: Mapping[str, Path]) -> str:
     """Replace a path to the data or to an extra file with one that works at every member."""
     option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
+    # Hydra's overrides may quote a value.
+    quote = value[0] if equals and re.fullmatch(r"""(["']).+\1""", value) else ""
+    value = value.removeprefix(quote).removesuffix(quote)
     if value and os.path.exists(value):
         path = Path(value).resolve()
         for place, source in (*extra.items(), (DATA_PLACEHOLDER, data)):
             if path.is_relative_to(source):
                 slash = "/" if value.endswith("/") else ""
-                return f"{option}{equals}{Path(place, path.relative_to(source)).as_posix()}{slash}"
+                return f"{option}{equals}{quote}{Path(place, path.relative_to(source)).as_posix()}{slash}{quote}"
     return word
 
 

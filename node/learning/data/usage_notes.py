@@ -14,7 +14,7 @@ from node.learning.program.loader import (
     variables_of,
 )
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.statistics import CATEGORY_ROWS_MIN
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN, OWN_COUNTS_NOTE
 
 _WHY_NOT_STREAMED: Final = (
     ". To be streamed, it must restart in each pass and keep either its examples or their order, so that validation "
@@ -47,10 +47,7 @@ def usage_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str
     if recipe.weight is not None:
         yield f"the job's weight column {recipe.weight} is ignored, because load_data has no columns: weight in `loss`"
     if isinstance(loaded, Placeholders):
-        yield (
-            "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
-            "metrics rely on the counts that it reports: check them when you review the program"
-        )
+        yield OWN_COUNTS_NOTE
     for name, parameters in HOOK_PARAMETERS.items():
         function = variables_of(recipe).get(name)
         is_used = function is examples.collate or function is getattr(loaded, "collate_fn", None)

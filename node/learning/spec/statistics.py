@@ -42,6 +42,10 @@ SPREAD_MIN: Final = 1 / VALUE_MAX
 NEUTRAL_SCALING: Final = 0.0, 4 * VALUE_MAX
 """A mean and scale that map every value to approximately zero."""
 BOOLEAN_CATEGORIES: Final = ("false", "true")
+OWN_COUNTS_NOTE: Final = (
+    "the program reads and splits the data itself, so the minimum row counts for training and for publishing "
+    "metrics rely on the counts that it reports: check them when you review the program"
+)
 
 
 class Moments(StrictModel):

@@ -51,6 +51,7 @@ def test_only_imported_modules_are_published(tmp_path):
         ("rows", "{data}"),
         ("./rows/", "{data}/"),
         ("--data=rows/a.csv", "--data={data}/a.csv"),
+        ("val='rows/a.csv'", "val='{data}/a.csv'"),
         ("models/base", "base"),
         ("data.root=models/base/config.json", "data.root=base/config.json"),
         ("models", "models"),
