@@ -29,9 +29,9 @@ _CENTRALIZED = "centralized model"
 
 
 def train_baselines(
-    job: Job, sites: Sequence[SiteData], shares: Mapping[str, SiteShare], note: Callable[[str], None]
+    job: Job, sites: Sequence[SiteData], shares: Mapping[str, SiteShare], trimmed: int, note: Callable[[str], None]
 ) -> Baselines:
-    """Raises `SimulationError`. `note` receives why a baseline is missing."""
+    """Raises `SimulationError`. `note` receives why a baseline is missing. See `Simulation.trimmed`."""
     unstarted = job.without_federation()
     job, own, files = with_start(unstarted, sites[0]), dict[str, Scores](), dict[str, Path]()
     for data in sites:
@@ -62,7 +62,9 @@ def train_baselines(
             for name, file in files.items():
                 if (evaluation := asyncio.run(_evaluate(job, site, file.read_bytes()))) is not None:
                     evaluations[name][data.name] = evaluation
-    scores = own | {name: Scores.of(each, job.spec.selection.name, shares) for name, each in evaluations.items()}
+    scores = own | {
+        name: Scores.of(each, job.spec.selection.name, shares, trimmed) for name, each in evaluations.items()
+    }
     centralized = scores.pop(_CENTRALIZED, None)
     return Baselines(scores, centralized)
 

@@ -233,7 +233,7 @@ class Federation:
     def _score(self, number: int) -> RoundScores:
         evaluations = {str(site.org): site.evaluations[number] for site in self._sites if number in site.evaluations}
         losses = {str(site.org): site.losses[number] for site in self._sites if number in site.losses}
-        scores = Scores.of(evaluations, self._job.spec.selection.name, self.shares)
+        scores = Scores.of(evaluations, self._job.spec.selection.name, self.shares, self.view.aggregation.max_byzantine)
         self.rounds.append(RoundScores(scores.score, scores.scores, scores.metrics, number, losses))
         return self.rounds[-1]
 

@@ -82,15 +82,17 @@ def _simulate(request: Request) -> Simulation:
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
         report.note(f"Discarded the sites' files, such as {example.name}. To keep them, add --outputs DIR.")
-    model, baselines = file.read_bytes(), None
+    model, baselines, trimmed = file.read_bytes(), None, federation.view.aggregation.max_byzantine
     if request.out is not None:
         export(job, model, best.round, sites[0], request.out, report.note)
     if request.baselines:
         from node.simulation.baselines import train_baselines
 
-        baselines = train_baselines(job, data, federation.shares, report.note)
+        baselines = train_baselines(job, data, federation.shares, trimmed, report.note)
     rounds, notes = tuple(federation.rounds), tuple(report.notes)
-    return Simulation(selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines)
+    return Simulation(
+        selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines, trimmed
+    )
 
 
 if __name__ == "__main__":

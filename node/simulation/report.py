@@ -31,7 +31,7 @@ class Report:
         if view.aggregation.secure and not view.exact:
             self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
         if view.aggregation.is_robust:
-            self.note("The robust rule applies as in a job. All sites are honest.")
+            self.note("The robust rule applies as in a job. All sites are honest. Mean scores are trimmed too.")
         if view.privacy_cost is not None:
             self.note("The noise is real and new in each run. No budget is charged, and the scores are not private.")
 
@@ -51,7 +51,8 @@ class Report:
         if not job.spec.holds_out:
             self.note(f"The job has no scores. For them, {job.validation_advice}.")
         elif not scored:
-            self.note(f"No site could compute {job.spec.selection.name} on its validation rows.")
+            who = "Too few sites" if any(scores.scores for scores in rounds) else "No site"
+            self.note(f"{who} could compute {job.spec.selection.name} on its validation rows.")
         elif view.exact or view.privacy_cost is not None:
             return
         elif view.best is None:

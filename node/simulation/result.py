@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
+from node.ledger.contracts.training.scores import counted_reports
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
 
 WARNING: Final = "WARNING: "
@@ -26,18 +27,20 @@ class Scores:
     """One model's results on the sites' validation rows, unrounded."""
 
     score: float | None
-    """The mean of `scores`, weighted by the sites' training rows."""
+    """The mean of `scores`, weighted by the sites' training rows. A robust job trims it as members do."""
     scores: dict[str, float]
     """The job's metric, by site. A site is absent if it has none."""
     metrics: dict[str, dict[str, float]]
     """All metrics, by site and name."""
 
     @staticmethod
-    def of(evaluations: Mapping[str, Evaluation], metric: str, sites: Mapping[str, SiteShare]) -> "Scores":
+    def of(
+        evaluations: Mapping[str, Evaluation], metric: str, sites: Mapping[str, SiteShare], trimmed: int = 0
+    ) -> "Scores":
         """Combine the sites' evaluations."""
         metrics = {site: _numbers(evaluation) for site, evaluation in evaluations.items()}
         scores = {site: values[metric] for site, values in metrics.items() if metric in values}
-        return Scores(_weighted_mean(scores, sites), scores, metrics)
+        return Scores(_weighted_mean(scores, sites, trimmed), scores, metrics)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +77,8 @@ class Simulation:
     """That model's file, as a daemon stores it."""
     notes: tuple[str, ...] = field(default=(), repr=False)
     baselines: Baselines | None = field(default=None, repr=False)
+    trimmed: int = field(default=0, repr=False)
+    """How many scores a mean leaves out at each end: a robust job's `max_byzantine`."""
 
     @property
     def score(self) -> float | None:
@@ -103,9 +108,8 @@ class Simulation:
                 columns["local-only, at all sites"] = [*map(everywhere.get, self.sites), self._mean(everywhere)]
             if self.baselines.centralized is not None:
                 columns["centralized"] = self._column(self.baselines.centralized)
-        rows = [
-            [name, *map(shown, values)] for name, *values in zip([*self.sites, "mean"], *columns.values(), strict=True)
-        ]
+        names = [*self.sites, "trimmed mean" if self.trimmed else "mean"]
+        rows = [[name, *map(shown, values)] for name, *values in zip(names, *columns.values(), strict=True)]
         direction = "higher" if self.maximize else "lower"
         heading = f"{title}. Validation {self.metric} ({direction} is better):"
         lines = [heading, table([["site", *columns], *rows])]
@@ -119,7 +123,7 @@ class Simulation:
     def _mean(self, values: Mapping[str, float | None]) -> float | None:
         """None unless it covers the same sites as the federated mean."""
         known = {site: value for site in self.best.scores if (value := values.get(site)) is not None}
-        return _weighted_mean(known, self.sites) if len(known) == len(self.best.scores) else None
+        return _weighted_mean(known, self.sites, self.trimmed) if len(known) == len(self.best.scores) else None
 
 
 def shown(value: float | None) -> str:
@@ -133,9 +137,10 @@ def table(rows: Sequence[Sequence[str]]) -> str:
     return "\n".join("  ".join([name.ljust(widths[0]), *map(str.rjust, rest, widths[1:])]) for name, *rest in rows)
 
 
-def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare]) -> float | None:
-    rows = sum(sites[site].rows for site in values)
-    return sum(value * sites[site].rows for site, value in values.items()) / rows if rows else None
+def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare], trimmed: int) -> float | None:
+    counted = counted_reports(values, {name: site.rows for name, site in sites.items()}, trimmed)
+    total = sum(rows for _, rows in counted)
+    return sum(value * rows for value, rows in counted) / total if total else None
 
 
 def _numbers(evaluation: Evaluation) -> dict[str, float]:
