@@ -197,6 +197,16 @@ def test_an_approval_states_the_charge_once(tmp_path, monkeypatch, charge, count
     assert result.stderr == "note: Read as UTF-8.\n"
 
 
+def test_an_approval_states_each_note_once(tmp_path, monkeypatch):
+    member = FakeMember(JOB | {"state": "proposed", "notes": ["Routine."]})
+    member.jobs.approve = AsyncMock(return_value=replace(OUTCOME, notes=("Routine.", "New.")))
+    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+
+    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
+
+    assert result.stderr == "note: Routine.\nnote: New.\n"
+
+
 @pytest.mark.parametrize(
     ("config", "command"),
     [({}, "predict"), ({"initial_arrays": "a"}, "export"), ({"initial_arrays": "a", "script": "b"}, "export")],
