@@ -13,6 +13,8 @@ from typer import Argument, Option
 from node.base.read_hints import code_hints
 from node.cli.basics import CommandError, Json, print_json, print_text
 from node.cli.draft_options import Missing, ReadAs, Real
+from node.cli.spawn_options import SEED_MAX
+from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -30,13 +32,17 @@ def simulate(
         Option(metavar="[NAME=]PATH", help="A site's file or folder; repeat it for each site. Or one table to divide."),
     ] = None,
     split_by: Annotated[str | None, Option(metavar="COLUMN", help="Make a site of each value in this column.")] = None,
-    sites: Annotated[int | None, Option(help="Divide the table among this many sites at random.")] = None,
+    sites: Annotated[
+        int | None, Option(min=1, max=PARTICIPANTS_MAX, help="Divide the table among this many sites at random.")
+    ] = None,
     skew: Annotated[
         float | None,
         Option(help="With --sites: unequal labels, as a Dirichlet concentration. 0.1 is severe, and 10 is mild."),
     ] = None,
     label: Annotated[str | None, Option(metavar="COLUMN", help="The column for --skew, if the job names none.")] = None,
-    rounds: Annotated[int | None, Option(help="Number of training rounds. Default: the job's.")] = None,
+    rounds: Annotated[
+        int | None, Option(min=1, max=ROUNDS_MAX, help="Number of training rounds. Default: the job's.")
+    ] = None,
     settings: Annotated[
         list[str] | None,
         Option(
@@ -53,7 +59,9 @@ def simulate(
         Option(help="Write Lepton's model file (.safetensors), a state dict (.pt), .onnx or XGBoost's .json."),
     ] = None,
     outputs: Annotated[Path | None, Option(help="Keep the files that the sites write in this folder.")] = None,
-    seed: Annotated[int, Option(help="Determines the division of the table, and the validation rows.")] = 0,
+    seed: Annotated[
+        int, Option(min=0, max=SEED_MAX, help="Determines the division of the table, and the validation rows.")
+    ] = 0,
     split_key: Annotated[
         list[Path] | None, Option(help="A member's held-out.key, to hold out its validation rows. One for each site.")
     ] = None,
