@@ -61,7 +61,8 @@ test_that("udca: outcomes from dates, and a covariate with one missing value", {
   expect_equal(coef(summary(fit)), coef(summary(oracle)), tolerance = 1e-5)
 
   expect_error(anova(quietly(fed_coxph(study, Surv(days, failed) ~ trt)), fit), "same rows")
-  crude <- quietly(fed_coxph(study, Surv(days, failed) ~ trt, subset = !is.na(riskscore)))
+  crude <- quietly(update(fit, . ~ trt, subset = !is.na(riskscore)))
+  expect_equal(broom::tidy(anova(crude, fit))$term, c(crude$json$formula, fit$json$formula))
   expected <- anova(coxph(Surv(days, failed) ~ trt + strata(site), rows, subset = !is.na(riskscore)), oracle)
   expect_close(unlist(anova(crude, fit)[2, ]), unlist(expected[2, ]))
 
@@ -114,6 +115,7 @@ test_that("rotterdam: survival, and competing risks", {
 
   pdf(NULL)
   on.exit(dev.off())
+  expect_no_warning(plot(curves, fun = "event", xscale = 365.25, lty = 1:2))
   for (result in list(fit, curves, incidence, quietly(fed_histogram(study, "age", by = "meno")))) {
     expect_no_error(plot(result))
     expect_output(print(result), "Rows used: 2,982")
@@ -150,7 +152,9 @@ test_that("rotterdam: generalized linear models have R's methods", {
   expect_model(quietly(fed_glm(study, pgr ~ meno, weights = age)), lm(pgr ~ meno, rows, weights = age))
 
   expect_equal(as.matrix(quietly(fed_cor(study, ~ age + pgr + er))), cor(rows[c("age", "pgr", "er")]))
-  expect_equal(nobs(quietly(fed_count(study, subset = site == "m2"))), sum(rows$site == "m2"))
+  count <- function(...) nobs(quietly(fed_count(study, ...)))
+  older <- function(youngest) count(subset = site == "m2" & age >= youngest)
+  expect_equal(older(70), sum(rows$site == "m2" & rows$age >= 70))
   expect_close(quietly(fed_crosstab(study, "meno", "size"))$json$chi_square$p, chisq.test(rows$meno, rows$size)$p.value)
 })
 
@@ -162,6 +166,7 @@ test_that("a guarded study gives estimates, and explains what it withholds", {
   oracle <- glm(death ~ age + meno, binomial, tables$guarded, control = tight_glm)
   expect_equal(confint(fit), confint.default(oracle), tolerance = 1e-6)
   expect_error(vcov(fit), "exact")
+  expect_error(residuals(fit), "needs the rows")
   expect_error(fed_count(study, subset = age > 80), "exact", class = "lepton_error")
   expect_error(fed_validate(study, "abcdef"), "no job", class = "lepton_invalid_argument")
   expect_error(fed_cancel(study, fit$id), class = "lepton_not_accepted")
@@ -176,7 +181,7 @@ test_that("a guarded study gives estimates, and explains what it withholds", {
 
 test_that("a saved result holds no token", {
   token <- Sys.getenv("LEPTON_TOKEN")
-  result <- fed_count(connect(study = "guarded", token = token))
+  result <- eval(bquote(fed_glm(connect(study = "guarded", token = .(token)), age ~ meno)))
   expect_length(grepRaw(token, serialize(result, NULL), fixed = TRUE), 0)
   expect_error(connect(token = "wrong"), "refused the token", class = "lepton_unauthorized")
 })

@@ -2,13 +2,14 @@
 #
 # Queries are public, so the workspace is read only where a constant is expected, never for a term.
 
-constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels")
+constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels", "levels")
+term_operators <- c("~", "+", "-", "*", ":", "(", "^")
 constants_max <- 256
 
-formula_text <- function(formula) {
+formula_text <- function(formula, columns) {
   if (is.null(formula) || is_string(formula)) return(formula)
   if (!inherits(formula, "formula")) fail("Give a formula, such as disease ~ age + sex.")
-  as_text(with_constants(formula[seq_along(formula)], environment(formula)))
+  as_text(with_constants(as.call(as.list(formula)), columns, environment(formula)))
 }
 
 # Numbers get 17 digits only if 15 would change one.
@@ -19,24 +20,36 @@ as_text <- function(expression) {
   if (written(str2lang(short), "digits17") == exact) short else exact
 }
 
-# Evaluates arguments such as `knots = k`, and drops prefixes such as `splines::`.
-with_constants <- function(expression, env) {
+# Evaluates `k` in `knots = k` and `I(age > k)`, and drops prefixes such as `splines::`.
+with_constants <- function(expression, columns, env, is_term = TRUE) {
+  if (is.name(expression) && !is_term && !as.character(expression) %in% columns) {
+    value <- get0(as.character(expression), env)
+    if (is.atomic(value) && length(value) == 1) return(constant(expression, columns, env))
+  }
   if (!is.call(expression)) return(expression)
-  if (is_call(expression, "::")) return(expression[[3]])
+  if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
   parts <- as.list(expression)
+  if (is_call(expression, "ns") && !"Boundary.knots" %in% names(parts)) {
+    warn("ns() takes its boundary knots from the study's plan, not from the range of the rows, so its coefficients ",
+         "differ from R's. Pass Boundary.knots to choose them.")
+  }
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
-  if (is_call(expression, "cut") && length(parts) > 2 && !"breaks" %in% names(parts)) is_constant[3] <- TRUE
-  for (at in seq_along(parts)) {
-    is_variable <- is_constant[at] && length(all.vars(parts[[at]]))
-    parts[[at]] <- if (is_variable) constant(parts[[at]], env) else with_constants(parts[[at]], env)
+  if (is_call(expression, c("cut", "%in%")) && length(parts) > 2 && !"breaks" %in% names(parts)) is_constant[3] <- TRUE
+  for (at in seq_along(parts)[-1]) {
+    parts[[at]] <- if (is_constant[at] && length(all.vars(parts[[at]]))) {
+      constant(parts[[at]], columns, env)
+    } else {
+      with_constants(parts[[at]], columns, env, is_term && is_call(expression, term_operators))
+    }
   }
   as.call(parts)
 }
 
-constant <- function(expression, env) {
-  value <- tryCatch(eval(expression, env), error = function(error) {
-    fail(as_text(expression), " must be a constant here, because the rows stay at their sites: ", conditionMessage(error))
-  })
+constant <- function(expression, columns, env) {
+  if (any(all.vars(expression) %in% columns)) {
+    fail(as_text(expression), " must be a constant here, because the rows stay at their sites.")
+  }
+  value <- eval(expression, env)
   if (!is.atomic(value) || !length(value) || length(value) > constants_max || anyNA(value)) {
     fail(as_text(expression), " must be 1 to ", constants_max, " numbers or strings, and none of them NA.")
   }
@@ -62,8 +75,13 @@ conditions <- function(expression, columns, env) {
 }
 
 opposites <- c(`==` = "!=", `!=` = "==", `<` = ">=", `<=` = ">", `>` = "<=", `>=` = "<", `%in%` = "not in")
+mirrored <- c(`<` = ">", `<=` = ">=", `>` = "<", `>=` = "<=")
 
 condition <- function(expression, columns, env, is_negated) {
+  if (is.name(expression)) expression <- call("==", expression, TRUE)
+  if (is_call(expression, names(mirrored)) && !any(all.vars(expression[[2]]) %in% columns) && is.name(expression[[3]])) {
+    expression <- call(mirrored[[as.character(expression[[1]])]], expression[[3]], expression[[2]])
+  }
   if (!is_call(expression, c(names(opposites), "is.na")) || !is.name(expression[[2]])) unsupported(expression)
   column <- quoted(as.character(expression[[2]]), "`")
   if (is_call(expression, "is.na")) return(paste(column, if (is_negated) "is not missing" else "is missing"))
@@ -74,7 +92,7 @@ condition <- function(expression, columns, env, is_negated) {
     values <- quoted(as.character(right), "`")
   } else {
     if (any(all.vars(right) %in% columns)) unsupported(expression)
-    values <- vapply(constant(right, env), literal, "", USE.NAMES = FALSE)
+    values <- vapply(constant(right, columns, env), literal, "", USE.NAMES = FALSE)
   }
   if (operator == "%in%") {
     # R keeps the rows whose value is missing, and Lepton would not.

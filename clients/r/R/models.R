@@ -4,7 +4,18 @@ by_term <- function(fit, key) stats::setNames(field(fit$json$terms, key), field(
 
 is_linear <- function(fit) identical(fit$json$family, "gaussian")
 
-coef.lepton_model <- function(object, ...) by_term(object, "estimate")
+coef.lepton_model <- function(object, ...) object$coefficients
+
+formula.lepton_model <- function(x, ...) {
+  expression <- str2lang(x$request$arguments$formula %or% x$json$formula)
+  # `as.formula` would evaluate any other call.
+  if (!is_call(expression, "~")) fail("This result has no formula.")
+  stats::as.formula(expression, parent.frame())
+}
+
+needs_rows <- function(object, ...) {
+  fail("That needs the rows, which stay at their sites. For your own rows, multiply their model.matrix() by coef(fit).")
+}
 
 vcov.lepton_model <- function(object, ...) {
   covariance <- object$json[["vcov"]]
@@ -37,7 +48,8 @@ deviance.lepton_glm <- function(object, ...) object$json$deviance %or% NA_real_
 
 df.residual.lepton_glm <- function(object, ...) object$json$df_residual
 
-summary.lepton_model <- function(object, ...) {
+summary.lepton_model <- function(object, conf.int = 0.95, ...) {
+  chkDots(...)
   table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
   letter <- if (is_linear(object)) "t" else "z"
   names(table) <- c("Estimate", "Std. Error", paste(letter, "value"), sprintf("Pr(>|%s|)", letter))
@@ -45,8 +57,8 @@ summary.lepton_model <- function(object, ...) {
   if (inherits(object, "lepton_cox")) {
     ratio <- exp(table$Estimate)
     table <- list(coef = table[[1]], `exp(coef)` = ratio, `se(coef)` = table[[2]], z = table[[3]], `Pr(>|z|)` = table[[4]])
-    summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object)))
-    colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", "lower .95", "upper .95")
+    summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object, level = conf.int)))
+    colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", paste(c("lower", "upper"), sub("^0", "", conf.int)))
   }
   structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
 }
@@ -108,7 +120,7 @@ drop1.lepton_model <- function(object, scope, ...) {
     c("Wald", "Wald Pr(>Chi)", "LRT", "Pr(>Chi)")
   keys <- c("term", Df = "df", stats::setNames(c("wald", "wald_p", "lr", "lr_p"), names))
   tests <- as_frame(ask_again(object, anova = TRUE)$json$anova, if (object$json$robust) keys[1:4] else keys)
-  as_anova(data.frame(tests[-1], row.names = tests$term, check.names = FALSE), "Each term given all the others")
+  data.frame(tests[-1], row.names = tests$term, check.names = FALSE)
 }
 
 anova.lepton_model <- function(object, ...) {
@@ -132,7 +144,8 @@ anova.lepton_model <- function(object, ...) {
   } else {
     table$`Pr(>Chi)` <- stats::pchisq(gain * sign(df), abs(df), lower.tail = FALSE)
   }
-  as_anova(table, sprintf("Model %d: %s", seq_along(fits), value("formula")))
+  models <- paste0("Model ", seq_along(fits), ": ", printable(value("formula")), collapse = "\n")
+  structure(table, heading = c("Analysis of Deviance Table\n", models), class = c("anova", "data.frame"))
 }
 
 require_comparable <- function(fits) {
@@ -148,8 +161,4 @@ require_comparable <- function(fits) {
     fail("The fits must have converged, with the same rows, weights, intercept and offset. Give the smaller one ",
          "subset = !is.na(x) for each further column x of the larger one.")
   }
-}
-
-as_anova <- function(table, heading) {
-  structure(table, heading = c(printable(heading), ""), class = c("anova", "data.frame"))
 }

@@ -6,26 +6,35 @@ plot.lepton_result <- function(x, ...) {
   fail("plot() draws models, survival curves and histograms. For a validation, use save_result(x, \"figure.svg\").")
 }
 
-plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, xlab = x$report$figure$x_label, ylab = NULL, ylim = NULL, ...) {
+plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL, xlab = NULL,
+                           ylab = NULL, ylim = 0:1, ...) {
   steps <- tidy.lepton_km(x)
-  is_incidence <- !is.null(steps$state)
+  steps$time <- steps$time / xscale
+  if (!is.null(fun)) {
+    if (!identical(fun, "event") || !is.null(steps$state)) fail('fun can only be "event", for survival curves.')
+    steps[c("estimate", "conf.low", "conf.high")] <- 1 - steps[c("estimate", "conf.high", "conf.low")]
+  }
+  is_incidence <- !is.null(steps$state) || !is.null(fun)
   label <- do.call(paste, c(steps[intersect(c("strata", "state"), names(steps))], sep = ": "))
   curves <- if (length(label)) split(steps, factor(label, unique(label))) else list(steps)
   col <- rep_len(col %or% group_colours(length(curves)), length(curves))
+  lty <- rep_len(lty, length(curves))
   graphics::plot(
-    range(0, steps$time), 0:1, type = "n", bty = "l", las = 1, xlab = xlab,
-    ylab = ylab %or% if (is_incidence) "Cumulative incidence" else "Survival probability", ylim = ylim %or% 0:1, ...
+    range(0, steps$time), 0:1, type = "n", bty = "l", las = 1, ylim = ylim,
+    xlab = xlab %or% paste0(x$report$figure$x_label, if (xscale != 1) paste(" /", xscale)),
+    ylab = ylab %or% if (is_incidence) "Cumulative incidence" else "Survival probability", ...
   )
   # A guarded study publishes some points of the curve, and nothing between them.
   is_exact <- identical(x$json$method, "exact")
   for (at in seq_along(curves)) {
-    draw <- function(key, lty, type) {
-      graphics::lines(c(0, curves[[at]]$time), c(!is_incidence, curves[[at]][[key]]), type = type, col = col[at], lty = lty, pch = 20)
+    draw <- function(key, ...) {
+      graphics::lines(c(0, curves[[at]]$time), c(!is_incidence, curves[[at]][[key]]), col = col[at], ...)
     }
-    draw("estimate", 1, if (is_exact) "s" else "b")
-    if (conf.int) for (key in c("conf.low", "conf.high")) draw(key, 3, if (is_exact) "s" else "l")
+    draw("estimate", type = if (is_exact) "s" else "b", lty = lty[at], lwd = lwd, pch = 20)
+    if (conf.int) for (key in c("conf.low", "conf.high")) draw(key, type = if (is_exact) "s" else "l", lty = 3)
   }
-  if (length(label)) graphics::legend(if (is_incidence) "topleft" else "bottomleft", names(curves), col = col, lty = 1, bty = "n")
+  corner <- if (is_incidence) "topleft" else "bottomleft"
+  if (length(label)) graphics::legend(corner, names(curves), col = col, lty = lty, lwd = lwd, bty = "n")
   invisible(x)
 }
 
@@ -52,7 +61,7 @@ plot.lepton_model <- function(x, xlab = x$report$figure$x_label, ...) {
 plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ...) {
   groups <- x$report$figure$groups
   if (!length(groups)) fail("This histogram has no bins to draw.")
-  if (length(groups) > 1) {
+  if (length(groups) > 1 && all(graphics::par("mfrow") == 1)) {
     panels <- graphics::par(mfrow = grDevices::n2mfrow(length(groups)))
     on.exit(graphics::par(panels))
   }

@@ -1,9 +1,11 @@
 # The queries. Each waits for its result.
 
-# `subset` is the unevaluated argument, and `env` the frame in which it was written.
-ask <- function(study, kind, arguments, subset, cohort, env) {
+# `subset` is a quosure. `arguments` may be a function of the study's columns.
+ask <- function(study, kind, arguments, subset, cohort) {
   id <- study_id(study)
-  where <- if (!is.null(subset)) conditions(subset, c(names(plan_columns(study, id)), "site"), env)
+  delayedAssign("columns", c(names(plan_columns(study, id)), "site"))
+  where <- conditions(rlang::quo_get_expr(subset), columns, rlang::quo_get_env(subset))
+  if (is.function(arguments)) arguments <- arguments(columns)
   send(study, kind, c(arguments, list(study = id, cohort = cohort, where = as_array(where))))
 }
 
@@ -52,50 +54,64 @@ one_column <- function(expression) {
 }
 
 fed_count <- function(study, subset = NULL, cohort = NULL) {
-  ask(study, "count", list(), substitute(subset), cohort, parent.frame())
+  ask(study, "count", list(), enquo0(subset), cohort)
 }
 
 fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL) {
   arguments <- c(described(variables, by), tests = flag(tests))
-  ask(study, "table1", arguments, substitute(subset), cohort, parent.frame())
+  ask(study, "table1", arguments, enquo0(subset), cohort)
 }
 
 fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL) {
-  ask(study, "crosstab", list(row = row, column = column), substitute(subset), cohort, parent.frame())
+  ask(study, "crosstab", list(row = row, column = column), enquo0(subset), cohort)
 }
 
 fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL) {
-  ask(study, "histogram", list(column = column, by = by), substitute(subset), cohort, parent.frame())
+  ask(study, "histogram", list(column = column, by = by), enquo0(subset), cohort)
 }
 
 fed_cor <- function(study, variables, subset = NULL, cohort = NULL) {
-  ask(study, "correlation", described(variables, NULL), substitute(subset), cohort, parent.frame())
+  ask(study, "correlation", described(variables, NULL), enquo0(subset), cohort)
 }
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
                     ref = NULL, meta_analysis = FALSE, cohort = NULL) {
-  arguments <- model_arguments(formula, substitute(weights), ipw, robust, ref, meta_analysis, parent.frame())
-  ask(study, "glm", c(arguments, family = family_name(family)), substitute(subset), cohort, parent.frame())
+  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, family = family_name(family))
+  with_call(ask(study, "glm", arguments, enquo0(subset), cohort), match.call(), quote(lepton::fed_glm))
 }
 
 fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
                       ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL) {
-  arguments <- model_arguments(formula, substitute(weights), ipw, robust, ref, meta_analysis, parent.frame())
-  ask(study, "cox", c(arguments, ties = match.arg(ties)), substitute(subset), cohort, parent.frame())
+  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, ties = match.arg(ties))
+  with_call(ask(study, "cox", arguments, enquo0(subset), cohort), match.call(), quote(lepton::fed_coxph))
 }
 
-model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, env) {
+# For `update`. The call holds the study itself, since its expression may have a token.
+with_call <- function(fit, call, name) {
+  call[[1]] <- name
+  call$study <- fit$study
+  fit$call <- call
+  fit
+}
+
+model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, ...) {
   if (length(ref) && (is.null(names(ref)) || !all(nzchar(names(ref))))) fail('Write ref as c(sex = "Male").')
-  # As in `glm`, a bare name is a column, unless a variable of that name holds a string.
-  if (is.name(weights)) {
-    held <- get0(as.character(weights), env)
-    weights <- if (is_string(held)) held else as.character(weights)
+  options <- list(robust = flag(robust), ref = if (length(ref)) lapply(as.list(ref), as.character),
+                  meta_analysis = flag(meta_analysis), ...)
+  force(weights)
+  function(columns) {
+    c(options, formula = formula_text(formula, columns), ipw = formula_text(ipw, columns),
+      weights = weights_column(weights, columns))
   }
-  if (!is.null(weights) && !is_string(weights)) fail("weights must name a column. To compute them, add a derived column.")
-  list(
-    formula = formula_text(formula), weights = weights, ipw = formula_text(ipw), robust = flag(robust),
-    ref = if (length(ref)) lapply(as.list(ref), as.character), meta_analysis = flag(meta_analysis)
-  )
+}
+
+# As in `glm`, a column comes before a variable, which may hold a column's name.
+weights_column <- function(weights, columns) {
+  name <- rlang::quo_get_expr(weights)
+  if (is.name(name) && as.character(name) %in% columns) return(as.character(name))
+  value <- if (!any(all.vars(name) %in% columns)) rlang::eval_tidy(weights) else NA
+  if (!is.null(value) && !is_string(value)) fail("weights must name a column. To compute them, add a derived column.")
+  value
 }
 
 family_name <- function(family) {
@@ -110,19 +126,19 @@ family_name <- function(family) {
 }
 
 fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL) {
-  outcome <- if (inherits(formula, "formula") && length(formula) == 3) with_constants(formula[[2]], environment(formula))
+  outcome <- if (inherits(formula, "formula") && length(formula) == 3) with_constants(formula[[2]], all.vars(formula), NULL)
   if (!is_call(outcome, "Surv") || length(outcome) != 3 || !all(names(outcome) %in% c("", "time", "event"))) {
     fail("Write the formula as Surv(time, event) ~ group, or ~ 1. Curves take no start time.")
   }
   outcome <- match.call(function(time, event) NULL, outcome)
   event <- outcome$event
-  level <- if (is_call(event, "==")) as.character(constant(event[[3]], environment(formula)))
+  level <- if (is_call(event, "==")) as.character(constant(event[[3]], NULL, environment(formula)))
   arguments <- list(
     time = one_column(outcome$time), event = one_column(if (is.null(level)) event else event[[2]]), event_level = level,
     by = if (!identical(formula[[3]], 1)) one_column(formula[[3]]), competing = flag(competing),
     censor_level = if (!is.null(censor_level)) as.character(censor_level)
   )
-  ask(study, "km", arguments, substitute(subset), cohort, parent.frame())
+  ask(study, "km", arguments, enquo0(subset), cohort)
 }
 
 fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))

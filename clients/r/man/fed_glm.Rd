@@ -22,8 +22,9 @@ fed_zph(fit)
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
-  \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. The knots of \code{ns} and the
-    breaks and labels of \code{cut} may be your variables. \code{cluster(id)} marks repeated rows within a site.}
+  \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. Knots, breaks, labels and single
+    values may be your variables. \code{ns} needs \code{knots}, and has the \code{Boundary.knots} of the plan by default.
+    \code{cluster(id)} marks repeated rows within a site.}
   \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}, with the default link.}
   \item{weights}{A column with weights.}
   \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
@@ -37,7 +38,7 @@ fed_zph(fit)
 }
 \details{
   A fit has methods for \code{summary}, \code{coef}, \code{vcov}, \code{confint}, \code{nobs}, \code{logLik},
-  \code{AIC}, \code{deviance}, \code{tidy}, \code{glance} and \code{plot}. Intervals are Wald's, as in
+  \code{AIC}, \code{deviance}, \code{tidy}, \code{glance}, \code{update} and \code{plot}. Intervals are Wald's, as in
   \code{\link{confint.default}}, with t quantiles for a linear model. \code{vcov} needs an exact study.
 
   \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a

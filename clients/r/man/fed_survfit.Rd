@@ -1,11 +1,14 @@
 \name{fed_survfit}
 \alias{fed_survfit}
 \alias{summary.lepton_km}
+\alias{plot.lepton_km}
 \title{Survival Curves and Cumulative Incidence}
 \description{Estimate Kaplan-Meier curves with the log-rank test, or cumulative incidences with competing risks.}
 \usage{
 fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL)
 \method{summary}{lepton_km}(object, times = NULL, \dots)
+\method{plot}{lepton_km}(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL,
+     xlab = NULL, ylab = NULL, ylim = 0:1, \dots)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
@@ -16,14 +19,18 @@ fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NUL
   \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.}
   \item{competing}{Whether each level of the event column is a cause, except the one that means censored.}
   \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
-  \item{object}{The result of \code{fed_survfit}.}
+  \item{object, x}{The result of \code{fed_survfit}.}
   \item{times}{The times at which to state the curves. This asks another query.}
-  \item{\dots}{Ignored.}
+  \item{conf.int}{Whether to draw the confidence limits.}
+  \item{xscale}{The divisor of the times, such as 365.25.}
+  \item{fun}{\code{"event"} draws one minus the survival.}
+  \item{col, lty, lwd, xlab, ylab, ylim, \dots}{Graphical parameters.}
 }
 \value{
   A \link[=save_result]{result}, which \code{plot} draws. \code{summary} and \code{tidy}, which lists every step, return
   data frames with the columns of \code{broom::tidy} for \code{survfit}, but \code{std.error} is that of the
-  probability, as in \code{summary.survfit}. A probability that a guarded study withholds is \code{NA}.
+  probability, as in \code{summary.survfit}. A probability that a guarded study withholds is \code{NA}, and its
+  counts, which are those of merged steps, have names such as \code{approx.n.risk}.
 }
 \examples{
 \dontrun{

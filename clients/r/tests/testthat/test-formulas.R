@@ -22,14 +22,22 @@ test_that("a condition that the server would read differently is refused", {
   expect_error(where(age > NA), "none of them NA")
 })
 
-test_that("the workspace supplies knots and breaks, but never a term", {
+test_that("a logical column and a mirrored comparison are conditions", {
+  expect_equal(where(sex & !exit & 60 < age), c('sex == "TRUE"', 'exit != "TRUE"', "age > 60"))
+})
+
+test_that("the workspace supplies constants, but never a term or a column", {
+  text <- function(formula) formula_text(formula, c("y", "x", "z", "a b"))
+  x <- limit <- 7
   age <- 1:3
   knots <- quantile(0:100, c(0.25, 0.5))
   expect_equal(
-    formula_text(y ~ age + splines::ns(x, knots = knots, Boundary.knots = c(0, 1e2)) + cut(z, age) + I(`a b` / 0.1)),
-    "y ~ age + ns(x, knots = c(25, 50), Boundary.knots = c(0, 100)) + cut(z, c(1, 2, 3)) + I(`a b`/0.1)"
+    text(y ~ limit + log(age) + splines::ns(x, knots = knots, Boundary.knots = c(0, 1e2)) + cut(z, age)),
+    "y ~ limit + log(age) + ns(x, knots = c(25, 50), Boundary.knots = c(0, 100)) + cut(z, c(1, 2, 3))"
   )
-  expect_error(formula_text(y ~ ns(x, knots = quantile(x, 0.5))), "rows stay at their sites")
+  expect_equal(text(y ~ I(`a b` / 0.1) + I(x > limit)), "y ~ I(`a b`/0.1) + I(x > 7)")
+  expect_error(text(y ~ cut(x, breaks = median(x))), "rows stay at their sites")
+  expect_warning(text(y ~ ns(x, knots = 1)), "Boundary.knots")
 })
 
 test_that("another link or family is refused", {
