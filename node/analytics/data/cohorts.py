@@ -10,6 +10,8 @@ from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
 from node.analytics.spec.exclusions import DROPPED, filters
+from node.analytics.spec.expressions.values import date
+from node.analytics.spec.level_texts import level_numbers
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.sums.frame import Frame
 
@@ -87,10 +89,17 @@ def _meets(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
 def _holds(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
     name, is_negated = condition.column, condition.operator == "not in"
     if name in frame.codes:
-        return np.isin(frame.codes[name], [plan.level(name, value) for value in condition.values], invert=is_negated)
+        levels, codes = plan.categorical(name).levels, frame.codes[name]
+        if not level_numbers(levels) or (condition.operator not in _ORDERINGS and {*condition.values} <= {*levels}):
+            return np.isin(codes, [plan.level(name, value) for value in condition.values], invert=is_negated)
+        numbers = np.array(level_numbers(levels))[codes]
+    else:
+        numbers = frame.numbers[name]
+    texts = condition.values if condition.other is None else ()
+    values = [float(date(text).data if plan.is_date(name) else text) for text in texts]
     if condition.operator in _ORDERINGS:
         # A missing value is NaN, which fails every ordering.
-        bound = float(condition.values[0]) if condition.other is None else frame.numbers[condition.other]
-        mask: NDArray[np.bool_] = _ORDERINGS[condition.operator](frame.numbers[name], bound)
+        bound = values[0] if condition.other is None else frame.numbers[condition.other]
+        mask: NDArray[np.bool_] = _ORDERINGS[condition.operator](numbers, bound)
         return mask
-    return np.isin(frame.numbers[name], [float(value) for value in condition.values], invert=is_negated)
+    return np.isin(numbers, values, invert=is_negated)

@@ -176,10 +176,14 @@ def _exact(summary: _Column, k: int, real: Collection[float]) -> _Entry:
     if entry.column is None:
         return entry
     if isinstance(entry.column, NumericColumn):
-        changes: dict[str, Any] = {"resolution": None, "time_grid": (), "exposure": True}
+        changes: dict[str, Any] = {"resolution": None, "time_grid": ()}
     else:
         # In a well-known pair, a third value is more likely another coding.
         changes = {"open": not _pair(entry.column.levels) and {*entry.column.levels} != {"1", "2"}}
+        if {*entry.column.levels} == {"0", "1"} and not (summary.counts["0"] and summary.counts["1"]):
+            # One value says nothing about the others: a 1 may as well be the first of 1 and 2.
+            is_first = not summary.counts["0"] and entry.column.levels == ("0", "1")
+            changes = {"open": True, "levels": ("1",) if is_first else entry.column.levels}
     return replace(entry, column=entry.column.model_copy(update=changes))
 
 

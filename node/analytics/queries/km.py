@@ -3,7 +3,8 @@
 The first sum counts each group's events. The second counts events and censorings on the plan's time grid. The log-rank
 test uses those counts, but the result holds only the curve at the ends of `survival_intervals`, or in version 1 the
 merged `survival_steps`. A site that applies the cell rules to its own rows merges them before the sum. That
-would distort the test, so it is then stratified by site, in a third sum.
+would distort the test, so it is then stratified by site, in a third sum. From version 2, any other site also counts its
+censorings rounded down and up. Their order among the events of one gap is unknown, and those counts bound the curve.
 
 The events of all levels add up to the rows, so queries about the common levels of a status would reveal the count of a
 rare one. No pooled level may therefore be rare. A level that is rare only at one site just bars one other as the event.
@@ -174,11 +175,12 @@ class KaplanMeierProcedure(SurvivalProcedure):
         if len(self._statuses) > 2:
             has_few, has_enough = first.flags.reshape(2, groups, -1)
             self._require_levels(has_few & ~has_enough if self.own_cells else is_small(statuses, self.analysis.k))
-        size = self._cells * (1 + self._sums_limits)
+        size = self._cells * min(self.analysis.version, 2)
         totals = yield from counts(size + groups + 1, self._summed_times)
         limits = totals[:size].reshape(-1, 2, groups, len(self._grid) + 1)
         *hides_events, is_rounded = (totals[size:] > 0).tolist()
-        if (limits[:, 0].sum(2) != statuses[:, self._event]).any() or (limits.sum((1, 3)) != statuses.sum(1)).any():
+        by_status = np.array([statuses[:, self._event], statuses.sum(1) - statuses[:, self._event]])
+        if (limits.sum(3) != [by_status, by_status if self.own_cells else by_status[[1, 1]]][: len(limits)]).any():
             raise InconsistentSumsError
         cells = limits[0].copy()
         if self._sums_limits:
@@ -225,7 +227,7 @@ class KaplanMeierProcedure(SurvivalProcedure):
     def _publish(self, cells: Counts, limits: Counts, rounded: list[int], *, hides_events: bool) -> dict[str, Any]:
         (events, censored), k = cells, self.analysis.k
         if self.analysis.version >= 2 and not self.own_cells:
-            return publish_curve(self._grid, events, censored, rounded, k)
+            return publish_curve(self._grid, events, censored, limits[1], rounded, k)
         merged, merged_censored = merge_steps(events, censored, k)
         shown, shown_censored = censor_beyond_grid(merged, merged_censored)
         return {
@@ -294,17 +296,19 @@ class KaplanMeierProcedure(SurvivalProcedure):
             )
         elif self.own_cells:
             cells = np.stack([merge_steps(each[0], each[1], k) for each in groups], axis=1)
+        elif self.analysis.version >= 2:
+            cells = np.concatenate([cells, [self._time_counts(frame, share)[1] for share in (1, 0)]])
         times = frame.numbers[self._query.time]
         above = np.append(self._grid, 0)[np.searchsorted(self._grid, times * _BELOW_ROUNDING_ERROR)]
         return np.append(cells, [*(cells[0].sum(1) < events), (times < above * _BELOW_ROUNDING_ERROR).any()])
 
-    def _time_counts(self, frame: Frame) -> Counts:
-        """Events move up to the grid, so that the curve is right at its points. Censorings move to the nearest one."""
+    def _time_counts(self, frame: Frame, share: float = 0.5) -> Counts:
+        """Events move up to the grid. So do censorings after this share of a gap, and the others move down."""
         query, grid = self._query, self._grid
         times = frame.numbers[query.time] * _BELOW_ROUNDING_ERROR
         is_censored = frame.codes[query.event] != self._event
-        nearest = np.searchsorted(np.append((grid[:-1] + grid[1:]) / 2, grid[-1]), times)
-        bins = np.where(is_censored, nearest, np.searchsorted(grid, times))
+        edges = (1 - share) * grid[:-1] + share * grid[1:] * (_BELOW_ROUNDING_ERROR**2 if share == 1 else 1)
+        bins = np.where(is_censored, np.searchsorted(np.append(edges, grid[-1]), times), np.searchsorted(grid, times))
         groups = 0 if query.by is None else frame.codes[query.by]
         cells = (is_censored * len(self._groups) + groups) * (len(grid) + 1) + bins
         return np.bincount(cells, minlength=self._cells).reshape(2, len(self._groups), -1)

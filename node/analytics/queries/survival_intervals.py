@@ -1,6 +1,6 @@
 """Divides follow-up into intervals with no events or at least k, at whose ends a guarded curve is published.
 
-No event is counted before its time, so the curve is right at those ends. The ends don't depend on what an analyst asks
+No event is counted before its time, so the curve is known at those ends. The ends don't depend on what an analyst asks
 for: the probabilities at two chosen times could differ by one row.
 """
 
@@ -32,8 +32,14 @@ def round_times(grid: Floats, rows: Counts, k: int) -> list[int]:
     return sorted({min(at, len(grid) - 1) for at in indices.tolist()})
 
 
-def publish_curve(grid: Floats, events: Counts, censored: Counts, rounded: Sequence[int], k: int) -> dict[str, Any]:
-    """A group's curve, from its pooled counts. Their last time stands for any beyond the grid."""
+def publish_curve(
+    grid: Floats, events: Counts, censored: Counts, extremes: Counts, rounded: Sequence[int], k: int
+) -> dict[str, Any]:
+    """A group's curve, from its pooled counts. Their last time stands for any beyond the grid.
+
+    `extremes` has the censorings rounded down, and up. The curve of the unrounded times lies between theirs.
+    """
+    low, high = (product_limit(*censor_beyond_grid(events, each)) for each in extremes)
     rows, kept = int(events.sum() + censored.sum()), int(hide_few_censorings(events, censored, k)[0].sum())
     shortened, happened = censor_beyond_grid(events, censored), np.cumsum(events)[:-1]
     risk, curves = at_risk(*shortened), _with_band(*shortened)
@@ -43,12 +49,16 @@ def publish_curve(grid: Floats, events: Counts, censored: Counts, rounded: Seque
     ends = set(_interval_ends(happened[is_shown], kept, fixed, k))
     # Coarser than the effect of one row, from which the times of censorings could be worked out.
     decimals = max(2, len(str(rows)) - 1)
+    while decimals > 2 and (high - low)[: last + 1].max() * 10**decimals > 0.5:
+        decimals -= 1
     steps, counted, left = [], 0, 0
     for at in sorted({*ends, *fixed}):
         step: dict[str, Any] = {"time": float(grid[at]), "events": 0, "censored": 0}
         if at in ends:
             step |= {name: round(float(curve[at]), decimals) for name, curve in curves.items()}
             step = {name: None if np.isnan(value) else value for name, value in step.items()}
+            if len({*(bounds := [round(float(each[at]), decimals) for each in (low, high)])}) > 1:
+                step |= {"survival": None, "bounds": bounds}
             step["events"], counted = int(happened[at]) - counted, int(happened[at])
         before = int(censored.sum() if censored[at:].sum() < k else censored[:at].sum())
         if before - left >= k:
@@ -59,6 +69,8 @@ def publish_curve(grid: Floats, events: Counts, censored: Counts, rounded: Seque
         span = median_span(curves[name])
         # Like any published quantile, it needs k rows on each side.
         is_safe = span is not None and happened[span[0]] >= k and is_shown[span[1]]
+        if span is not None and name == "survival":
+            is_safe &= (low[: max(span[0] - 1, 0)] > 0.5).all() and (high[: span[1] + 2] < 0.5 + 1e-8).any()
         medians.append(span and (float(grid[span[0]] + grid[span[1]]) / 2 if is_safe else WITHHELD))
     return {
         "rows": rows,

@@ -3,7 +3,7 @@
     condition = column ("==" | "!=" | "<" | "<=" | ">" | ">=") value | column ["not"] "in" "[" value {"," value} "]"
               | column "is" ["not"] "missing"
 
-The value after `<`, `<=`, `>` or `>=` may be another numeric column.
+The value after `<`, `<=`, `>` or `>=` may be another numeric column, or a date such as 2024-01-31.
 A column may be in backticks and a value in quotes. They must be if they contain an operator or a quote.
 """
 
@@ -23,6 +23,7 @@ _CONDITION = re.compile(
 )
 _PRESENCE = re.compile(r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))\sis\s+(?P<negated>not\s+)?missing")
 _VALUE = r"""\s*+("[^"]*"|'[^']*'|[^"'<>=!&|,\s][^"'<>=!&|,]*+)\s*+"""
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 
 
@@ -37,8 +38,10 @@ class Condition:
 
     @property
     def other(self) -> str | None:
-        """The column that an ordering has in place of a number."""
-        return self.values[0].strip("`") if self.operator in ORDERINGS and as_number(self.values[0]) is None else None
+        """The column that an ordering has in place of a number or a date."""
+        if self.operator not in ORDERINGS or as_number(self.values[0]) is not None or _DATE.fullmatch(self.values[0]):
+            return None
+        return self.values[0].strip("`")
 
     @property
     def columns(self) -> tuple[str, ...]:

@@ -130,7 +130,7 @@ def spline_knots(plan: Plan, text: str) -> tuple[float, ...]:
         raise AnalyticsError(f"{text} needs two boundary knots, since no site knows the pooled range. Write {_NS}.")
     if not outer[0] < inner[0] <= inner[-1] < outer[1] or len(inner) > KNOTS_MAX:
         raise AnalyticsError(
-            f"{text} needs 1 to {KNOTS_MAX} knots between its boundary knots, which are {outer[0]:g} and "
+            f"{text} needs 1 to {KNOTS_MAX} knots strictly between its boundary knots, which are {outer[0]:g} and "
             f"{outer[1]:g}. To choose others, write {_NS}."
         )
     return outer[0], *inner, outer[1]

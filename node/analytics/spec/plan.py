@@ -22,7 +22,7 @@ from node.analytics.spec.conditions import (
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.guarded import Shape, shape_of
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
-from node.analytics.spec.expressions.values import Array, Value, logical, number
+from node.analytics.spec.expressions.values import Array, Value, date, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, unknown, unknown_column
@@ -276,7 +276,7 @@ class Plan(Strict):
                 for column in cohort.complete:
                     self.column(column)
                 for text in cohort.where:
-                    self.check_condition(text)
+                    self.check_condition(text, is_guarded=self.disclosure == "guarded")
                     if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
                         raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
             except AnalyticsError as error:
@@ -309,14 +309,19 @@ class Plan(Strict):
         column = self.columns.get(name)
         return isinstance(column, NumericColumn) and column.date
 
-    def check_condition(self, text: str) -> None:
+    def check_condition(self, text: str, *, is_guarded: bool) -> None:
         """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
         for name in condition.columns:
             reject_identifier(self.columns, name)
+        if self.is_date(condition.column) and condition.other is None and not is_guarded:
+            for value in condition.values:
+                date(value)
+            return
         if self.is_date(condition.column) != self.is_date(condition.other or ""):
             raise AnalyticsError(
-                "a condition can compare a date only with another date column: derive a column such as "
+                "a condition can compare a date only with another date column, or in an exact study with a date such "
+                "as 2020-01-01. Otherwise derive a column such as "
                 "late = 'entry >= \"2020-01-01\"', and write late == TRUE"
             )
         if isinstance(self.column(condition.column), NumericColumn):
@@ -329,7 +334,9 @@ class Plan(Strict):
             elif wrong := [value for value in condition.values if as_number(value) is None]:
                 raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
         elif condition.operator in ORDERINGS:
-            raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
+            levels = self.categorical(condition.column).levels
+            if is_guarded or not level_numbers(levels) or as_number(condition.values[0]) is None:
+                raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
         else:
             for value in condition.values:
                 self.level(condition.column, value)

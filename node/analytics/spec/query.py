@@ -94,7 +94,7 @@ class Analysis:
             self.require_exact("--where", "the owners of a guarded study approve each cohort")
         for text in self.query.where:
             if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
-                self.plan.check_condition(text)
+                self.plan.check_condition(text, is_guarded=False)
             elif strangers := [name for name in condition.values if name not in self.sites]:
                 raise unknown("site", strangers[0], self.sites)
         for text in self.query.computed_columns:

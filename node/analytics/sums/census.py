@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from node.analytics.errors import Blocked, InconsistentSumsError, Rule
+from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.derived import with_dependents
 from node.analytics.spec.exclusions import DROPPED, UNINFORMATIVE, Exclusion, filters
 from node.analytics.spec.plan import SITE
@@ -59,7 +60,11 @@ class Census:
             hidden += count * is_hidden
             if count:
                 exclusions.append({"reason": reason, "subject": subject, "rows": None if is_hidden else count})
-        empty = [name for name, has_rows in zip(analysis.sites, by_site, strict=True) if not has_rows]
+        asked = set(analysis.sites)
+        for each in map(parse_condition, analysis.query.where):
+            if each.column == SITE:
+                asked = asked & {*each.values} if each.operator == "in" else asked - {*each.values}
+        empty = [name for name, has_rows in zip(analysis.sites, by_site, strict=True) if name in asked and not has_rows]
         plan = analysis.plan
         names = with_dependents(plan, plan.open_columns).difference(analysis.query.computed_columns)
         opened = {
@@ -77,7 +82,7 @@ class Census:
             "dropped": bool(totals.flags[0]),
             "uninformative": bool(totals.flags[1]),
             "exclusions": exclusions,
-            "has_empty_site": sites < len(analysis.sites),
+            "has_empty_site": sites < len(asked),
             "empty_sites": empty if by_site.sum() == sites else [],
         }
 

@@ -13,8 +13,9 @@ from typing import Final, NoReturn
 import numpy as np
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.queries.regression.algebra import Array, apply, dot
+from node.analytics.queries.regression.algebra import Array, apply, dot, multiply
 from node.analytics.queries.regression.fitted import Fitted, finite
+from node.analytics.queries.regression.newton import are_infinite
 from node.analytics.spec.names import listed
 from node.analytics.sums.procedure import Result
 
@@ -29,16 +30,16 @@ def parse_contrast(text: str, names: Sequence[str]) -> Array:
 
 
 def estimate_contrast(text: str, fitted: Fitted) -> Result:
-    """A contrast with its standard error. It has neither if one of its coefficients has none."""
-    terms = fitted.terms()
-    multiples = parse_contrast(text, [term["name"] for term in terms])
-    used = np.flatnonzero(multiples)
-    if not fitted.is_finite[used].all():
+    """A contrast with its standard error. The difference of two infinite coefficients can be finite."""
+    fit, names = fitted.fit, [column.name for column in fitted.objective.design.columns]
+    assert fit.estimates is not None
+    assert fit.covariance is not None
+    multiples = np.ldexp(parse_contrast(text, names), fitted.shifts)
+    used, roots = multiples != 0, (multiply(multiples[None], root) for root in fit.roots)
+    if not fit.kept[used].all() or (fit.infinite[used].any() and are_infinite(*roots)[0]):
         return {"name": text, "estimate": None, "std_error": None}
-    multiples, estimates = multiples[used], np.array([terms[at]["estimate"] for at in used])
-    variance = dot(multiples, apply(fitted.covariance()[np.ix_(used, used)], multiples))
-    error = math.sqrt(max(variance, 0))
-    return {"name": text, "estimate": finite(dot(multiples, estimates)), "std_error": finite(error)}
+    error = math.sqrt(max(dot(multiples, apply(fit.covariance, multiples)) * fitted.dispersion, 0))
+    return {"name": text, "estimate": finite(dot(multiples, fit.estimates)), "std_error": finite(error)}
 
 
 class _Parser:

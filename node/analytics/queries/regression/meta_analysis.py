@@ -23,6 +23,8 @@ _STATES: Final = ("no-rows", None, "not-estimable", "infinite", "too-few-rows")
 _ESTIMATED, _NOT_ESTIMABLE, _INFINITE, _TOO_FEW_ROWS = range(1, len(_STATES))
 _INVOLVED: Final = 1e-6
 _EXACT_FIT: Final = 1e-12
+_SATURATED: Final = 1e-8
+"""A robust variance below this share of the model-based one is 0: the fit reproduces the rows or clusters behind it."""
 
 
 class MetaAnalysis:
@@ -98,7 +100,10 @@ class MetaAnalysis:
             values[0] = _TOO_FEW_ROWS
         else:
             errors = np.sqrt(own.variances * dispersion)
-            failures = [~_is_estimable(fitted, own.kept, frame), own.infinite, ~(errors > 0)]
+            objective = fitted.objective
+            unit = own.loss / frame.rows if objective.is_linear else objective.sampling.mean_weight
+            is_zero = objective.is_robust & (own.variances < _SATURATED * unit * np.square(own.roots[1]).sum(1))
+            failures = [~_is_estimable(fitted, own.kept, frame), own.infinite, is_zero | ~(errors > 0)]
             values[0] = np.select(failures, [_NOT_ESTIMABLE, _INFINITE, _TOO_FEW_ROWS], _ESTIMATED)
             values[1:] = np.where(values[0] == _ESTIMATED, [own.estimates, errors], 0)
         return values

@@ -123,6 +123,8 @@ class Fit:
     """For a dispersion of 1, unless they are robust."""
     covariance: Array | None = None
     diverging: tuple[str, ...] = ()
+    roots: tuple[Array, ...] = ()
+    """At the last two points, a root of the covariance matrix without robust errors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +154,11 @@ def rounds_max(*, is_guarded: bool) -> int:
 def has_enough_rows(effective_rows: float) -> bool:
     """The rule on a site's working weights w: (sum of w)^2 / (sum of w^2) is at least `EFFECTIVE_ROWS_MIN`."""
     return effective_rows >= EFFECTIVE_ROWS_MIN * (1 - 1e-9)
+
+
+def are_infinite(before: Array, after: Array) -> NDArray[np.bool_]:
+    """From `Fit.roots`. Each step toward infinity multiplies a variance by e. Near a minimum, none changes."""
+    return row_sums(np.square(after)) > 2 * row_sums(np.square(before))
 
 
 def fit(objective: Objective, *, is_guarded: bool, columns: NDArray[np.bool_] | None = None) -> Steps[Fit]:
@@ -238,10 +245,9 @@ class _Search:
         start = self._start
         left, right = _covariance_factors(start.basis, self._roots[1], self._meat)
         infinite = np.zeros(len(start.kept), np.bool_)
+        roots = tuple(multiply(start.basis, root) for root in self._roots)
         if not (self._is_guarded or self._objective.is_linear) and self._decrements[-2] < _STALLED:
-            # Each step toward infinity multiplies a variance by e. Near a minimum, none changes.
-            before, after = (row_sums(np.square(multiply(start.basis, root))) for root in self._roots)
-            infinite = after > 2 * before
+            infinite = are_infinite(*roots)
         return Fit(
             start.kept,
             infinite,
@@ -253,6 +259,7 @@ class _Search:
             np.maximum(row_sums(left * right), 0),
             from_triangle(to_triangle(multiply(left, right.T)), len(left)),
             tuple(column.name for column, each in zip(self._objective.design.columns, infinite, strict=True) if each),
+            roots,
         )
 
     def _refuse(self, halvings: int) -> None:

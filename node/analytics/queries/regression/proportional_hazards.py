@@ -29,6 +29,8 @@ from node.analytics.sums.procedure import Result, Size, Steps, Sum
 
 GLOBAL: Final = "GLOBAL"
 _POWERS: Final = 3
+_VANISHED: Final = 1e-5
+"""The most information, per unit of weight, that the search leaves in a direction in which it goes to infinity."""
 
 Strata: TypeAlias = Callable[[Frame, Array], Iterable[tuple[NDArray[np.intp], RiskSets]]]
 """Given a site's rows and their weights: the rows and the risk sets of each stratum that has an event."""
@@ -49,7 +51,7 @@ class ProportionalHazardsTest:
             return [any(risk_sets.event_times.min() <= 0 for _, risk_sets in strata)]
 
         columns = fitted.objective.design.columns
-        terms = [columns[at].term for at in np.flatnonzero(fitted.is_finite)]
+        terms = [columns[at].term for at in np.flatnonzero(fitted.fit.kept)]
         if not (size := len(terms)):
             return {"ph_test": []}
         totals = yield Sum(_size(size), lambda frame: ((), self._sums(fitted, frame)), has_early_event)
@@ -59,15 +61,16 @@ class ProportionalHazardsTest:
         plain, mixed, timed = (from_triangle(each, size) for each in triangles)
         score, information = scores[:2].ravel(), np.block([[plain, mixed], [mixed, timed]])
         added = [(term, [at for at in range(size) if terms[at] == term]) for term in dict.fromkeys(terms)]
-        records = []
-        for term, own in (*added, (GLOBAL, list(range(size)))):
-            used = [*range(size), *(size + at for at in own)]
-            statistic = _statistic(score[used], information[np.ix_(used, used)])
+        records, every = [], _informative(fitted, plain, range(size))
+        for term, candidates in (*added, (GLOBAL, every)):
+            own = _informative(fitted, plain, candidates)
+            used = [*every, *(size + at for at in own)]
+            statistic = _statistic(score[used], information[np.ix_(used, used)]) if own else None
             records.append({"term": term, "chi_square": statistic, "df": len(own)})
         return {"ph_test": records}
 
     def _sums(self, fitted: Fitted, frame: Frame) -> Array:
-        objective, estimates, used = fitted.objective, fitted.fit.estimates, fitted.is_finite
+        objective, estimates, used = fitted.objective, fitted.fit.estimates, fitted.fit.kept
         assert estimates is not None
         design, total = objective.design, np.zeros(_size(int(used.sum())).reals).reshape(_POWERS, -1)
         for rows, risk_sets in self._strata(frame, objective.sampling.weights(frame)):
@@ -83,6 +86,19 @@ class ProportionalHazardsTest:
 
 def _size(parameters: int) -> Size:
     return Size(reals=_POWERS * (parameters + triangle_size(parameters)), flags=1)
+
+
+def _informative(fitted: Fitted, information: Array, columns: Iterable[int]) -> list[int]:
+    """All finite columns, and as many infinite ones as have finite contrasts, such as levels of the same factor."""
+    is_infinite, kept = fitted.fit.infinite[fitted.fit.kept].tolist(), []
+    for at in sorted(columns, key=is_infinite.__getitem__):
+        pivot = information[at, at]
+        if pivot > _VANISHED * fitted.objective.sampling.mean_weight:
+            information = information - np.multiply.outer(information[at] / pivot, information[at])
+        elif is_infinite[at]:
+            continue
+        kept.append(at)
+    return kept
 
 
 def _columns(

@@ -246,13 +246,13 @@ def _series(label: str, curve: Curve, method: str, end: float) -> Series:
     else:
         steps = [step for step in curve.steps if step.bounds]
     limits = [step.bounds if method == "bounds" and step.bounds else (step.ci_low, step.ci_high) for step in steps]
-    values = () if method == "bounds" else tuple(step.value or 0.0 for step in steps)
+    values = () if method == "bounds" else tuple(step.value or sum(step.bounds or ()) / 2 for step in steps)
     low, high = (tuple(each[side] for each in limits) for side in (0, 1))
     return Series(label, tuple(step.time for step in steps), values, low, high)
 
 
 def _time_text(time: float | None) -> str:
-    return NOT_REACHED if time is None else plain(time)
+    return NOT_REACHED if time is None else plain(round(time) if time >= 1e5 else float(f"{time:.6g}"))
 
 
 def _p_text(test: dict[str, Any]) -> str:
@@ -302,7 +302,7 @@ def _group_warnings(groups: Sequence[_Group], result: Result, query: Descriptive
             yield f"{name} has fewer than {k} censored rows{where}. To hide their number, its last events are hidden."
         last = group.curves[0].steps[-1].time
         if k == 1 and query.at and group.curves[0].at(query.at[-1]).value is None:
-            yield f"{name} was followed until {plain(last)}, so it has no estimate at later times."
+            yield f"{name} was followed until {_time_text(last)}, so it has no estimate at later times."
 
 
 def _grid_warnings(result: Result, grid: tuple[float, ...], end: float) -> Iterator[str]:

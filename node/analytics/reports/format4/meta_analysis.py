@@ -88,7 +88,8 @@ def _percent_cell(value: float | None) -> Cell:
 
 
 def _pooled_table(terms: Sequence[Result], style: Style) -> Table:
-    header = ("Term", "Sites", style.ratio or "Estimate", "95% CI low", "95% CI high", "p", "tau²", "I²", "Q", "Q p")
+    effect = style.ratio or "Estimate"
+    header = ("Term", "Pooled sites", effect, "95% CI low", "95% CI high", "p", "tau²", "I²", "Q", "Q p")
     rows = tuple(
         (
             *(text_cell(each["name"]), count_cell(each["sites"]), *estimate_cells(*_effect(each, style))),

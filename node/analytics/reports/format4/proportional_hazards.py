@@ -26,13 +26,13 @@ def with_ph_test(report: Report, result: Result) -> Report:
     if singular := [each["term"] for each in records if each["p"] is None]:
         warnings.append(
             f"The test of proportional hazards is undefined for {', '.join(singular)}: the events are at too few "
-            "times, or the columns are almost collinear."
+            "times, a coefficient is infinite, or the columns are almost collinear."
         )
     rows = tuple(
         (text_cell(each["term"]), number_cell(each["chi_square"]), count_cell(each["df"]), p_cell(each["p"]))
         for each in records
     )
-    table = Table("Test of proportional hazards, against log(time)", ("term", "chi-square", "df", "p"), rows)
+    table = Table("Test of proportional hazards, against log(time)", ("Term", "chi-square", "df", "p"), rows)
     return replace(
         report,
         tables=(*report.tables, table) if rows else report.tables,

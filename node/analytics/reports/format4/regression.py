@@ -1,12 +1,21 @@
 """What this format adds to the reports of models: the covariance matrix, contrasts, tests of terms and balance."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 
 from scipy import special
 
 from node.analytics.reports.format1.numbers import BLANK, count_cell, fixed, number_cell, p_cell, text_cell
-from node.analytics.reports.format1.regression import Style, _infer, _tables, describe_event, finite
+from node.analytics.reports.format1.regression import (
+    _INTERCEPT,
+    Style,
+    _forest,
+    _infer,
+    _tables,
+    describe_event,
+    finite,
+)
 from node.analytics.reports.format1.report import Cell, Forest, Report, Table
 from node.analytics.reports.format4.inputs import Analysis, Cox, Glm, Result
 from node.analytics.reports.format4.meta_analysis import add_meta_analysis
@@ -52,8 +61,8 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
         warnings=tuple(_warnings(report, result, style)),
         json=report.json | json | {"nobs": int(result["nobs" if "nobs" in result else "rows"])},
     )
-    if isinstance(report.figure, Forest):
-        report = replace(report, figure=label_forest(report.figure, result, analysis))
+    if report.figure is not None and (forest := _whole_forest(report, result, style)):
+        report = replace(report, figure=label_forest(forest, result, analysis))
     if "site_estimates" in result:
         report = add_meta_analysis(report, result, analysis, style)
     if query.cluster is not None:
@@ -77,6 +86,16 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
 def rank(result: Result) -> int:
     """The number of coefficients that are not aliased."""
     return int(result.get("rank", sum(term["estimate"] is not None for term in result["terms"])))
+
+
+def _whole_forest(report: Report, result: Result, style: Style) -> Forest | None:
+    """Format 1's forest, with a row that says NA for each infinite coefficient."""
+    unknown = dict.fromkeys(("estimate", "ci_low", "ci_high", "ratio", "ratio_ci_low", "ratio_ci_high"), math.nan)
+    terms = [each | unknown if each["name"] in result["diverging"] else each for each in report.json["terms"]]
+    if (forest := _forest(result, terms, report.json["references"], style)) is None:
+        return None
+    rows = (replace(each, low=None, high=None) if math.isnan(each.value) else each for each in forest.estimates)
+    return replace(forest, estimates=tuple(rows))
 
 
 def _add(report: Report, json: Result, *tables: Table) -> Report:
@@ -175,10 +194,11 @@ def _add_balance(report: Report, result: Result, analysis: Analysis, model: Glm)
     if any(each[key] is None for each in balance for key in _MEANS):
         facts.append(("*", f"hidden, because it would show a count below {analysis.k}"))
     warnings = []
-    if diverging := list(map(str, ipw["diverging"])):
+    causes = {str(each["term"]): None for each in ipw["terms"] if each["name"] in ipw["diverging"]}
+    if diverging := [term for term in causes if term != _INTERCEPT]:
         warnings.append(
-            f"Some rows could have had only one treatment, because of {', '.join(diverging)}, so the weights cannot "
-            "balance them. Leave those rows out with --where, or merge levels."
+            f"Some rows could have had only one treatment, because of their {', '.join(diverging)}, so the weights "
+            "cannot balance them. Leave those rows out with --where, or merge levels."
         )
     if unbalanced:
         warnings.append(f"After weighting, the SMD is still above {_IMBALANCE} for {', '.join(unbalanced)}.")

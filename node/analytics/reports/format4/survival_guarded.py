@@ -41,7 +41,8 @@ def interval_curve(group: dict[str, Any]) -> Curve:
         rows -= step["events"] + step["censored"]
         value, *spread = (step.get(name) for name in ("survival", "std_error", "ci_low", "ci_high"))
         known = Step(step["time"], rows if step["time"] else group["rows"], step["events"], step["censored"], value)
-        bounds = None if value is None else (value, value)
+        low, high = step.get("bounds", (value, value))
+        bounds = None if low is None else (low, high)
         steps.append(replace(known, std_error=spread[0], ci_low=spread[1], ci_high=spread[2], bounds=bounds))
     return GuardedCurve(tuple(steps), tuple(group["medians"]), decimals=min(group["decimals"], 9))
 
@@ -84,6 +85,9 @@ def _cumulative_limits(group: dict[str, Any], result: Result, counts: Counts) ->
         least, most = np.maximum(counts.cumsum(1) - slack, 0), np.minimum(counts.cumsum(1) + slack, totals)
     else:
         least, most = _around_medians(counts, np.array(totals))
+    if result["is_rounded"]:
+        # A censoring may belong on either side of the events in the gap that it was rounded across.
+        least[1], most[1] = np.append(0, least[1, :-1]), np.append(most[1, 1:], most[1, -1])
     if group["hides_events"]:
         hidden = sites * (result["rows_per_step"] - 1)
         most[0], least[1] = np.minimum(most[0] + hidden, group["rows"]), np.maximum(least[1] - hidden, 0)

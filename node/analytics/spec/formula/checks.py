@@ -77,9 +77,9 @@ def _check_variable(variable: Variable, plan: Plan) -> None:
         return
     if isinstance(plan.columns.get(name), NumericColumn):
         if variable.transform == "factor":
-            raise AnalyticsError(
-                f"{variable.label} needs levels, but the study declares {name} as numeric. {_declare(name)}"
-            )
+            inline = f"List its values, as in factor({quote(name)}, levels = c(0, 0.5, 1))."
+            remedy = inline if plan.disclosure == "exact" else _declare(name)
+            raise AnalyticsError(f"{variable.label} needs levels, but the study declares {name} as numeric. {remedy}")
     elif variable.transform not in ("none", "factor") and not level_numbers(declared_levels(plan, name)):
         raise AnalyticsError(f"{variable.label} needs numbers, but {name} is categorical. Write {quote(name)} alone.")
 
@@ -109,7 +109,8 @@ def _check_glm(query: Glm, plan: Plan) -> None:
         column = plan.columns.get(query.exposure)
         if query.family != "poisson":
             raise AnalyticsError("Only a Poisson model can have an offset. Add --family poisson, or remove the offset.")
-        if not (isinstance(column, NumericColumn) and column.exposure) or query.exposure == response.column:
+        is_exposure = isinstance(column, NumericColumn) and (column.exposure or plan.disclosure == "exact")
+        if not is_exposure or query.exposure == response.column:
             raise AnalyticsError(
                 f"{query.exposure} is not an exposure, so it cannot be an offset. It must be a numeric column other "
                 f"than the outcome. Declare it with `lepton study amend --exposure {shlex.quote(query.exposure)}`."

@@ -18,6 +18,7 @@ from node.analytics.queries.validate import frame_of
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import FORMATS, render
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram
+from node.analytics.spec.formula.models import glm_query, with_options
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
@@ -90,7 +91,7 @@ def test_a_policy_on_contributors_applies_and_keeps_empty_sites_anonymous():
 def test_a_condition_can_leave_out_a_site_unless_a_policy_forbids_results_by_site():
     queries = [Count(where=(text,)) for text in ("site != b", "site in [a, c]")]
 
-    assert [ask(query)[1].json["rows"] for query in queries] == [41, 41]
+    assert [(each.json["rows"], each.warnings) for _, each in map(ask, queries)] == [(41, ())] * 2
     assert "Ask without `site`" in EgressPolicy(contributors_min=2).query_violation(
         queries[0], has_uncounted_groups=False
     )
@@ -151,6 +152,7 @@ def test_a_histogram_keeps_its_bins_and_hides_the_small_ones():
     # The last bin has 4 rows, which the total would reveal if it alone were hidden.
     assert (report.json["cuts"], report.json["groups"][0]["counts"]) == ([30, 50, 58], [11, 20, None, None])
     assert [row[1].text for row in report.tables[0].rows] == ["11", "20", "*", "*"]
+    assert (render(report, "svg").count(b">*<"), render(report, "svg").count(b": hidden")) == (2, 2)
     assert all(render(report, kind) for kind in FORMATS)
 
 
@@ -223,3 +225,53 @@ def test_missing_codes_free_text_and_other_codings_do_not_become_levels(values):
     plan = parse_plan(EXACT.model_dump() | {"columns": {"stage": levels("1", "2", "3", open=True)}})
 
     assert not find_levels(table({"stage": values}), plan, NO_CHOICES, AUTO_DETECT)
+
+
+@pytest.mark.parametrize(("own", "other"), [(1, 2), (1, 0), (0, 1), (0, 2)])
+def test_a_column_with_one_value_stays_open(own, other):
+    plan, rows = draft_plan(table({"etype": [own] * 40}), disclosure="exact").plan, table({"etype": [other] * 9})
+
+    added = find_levels(rows, plan, NO_CHOICES, AUTO_DETECT).get("etype", ())
+    plan = with_added_levels(plan, [("etype", level) for level in added])
+
+    assert open_site(rows, plan).rows == 9
+    assert plan.categorical("etype").levels == tuple(map(str, sorted({own, other, 1})))
+
+
+VISITS = {"stage": [1, 2, 10, None] * 10, "entry": ["1977-12-31", "1978-01-01"] * 20, "n": range(1, 41)}
+VISITS |= {"years": [1.5, 2] * 20, "w": [0, 1, 2, 1, 1] * 8, "ill": [1, 1, 0, 0] * 10}
+VISITS_PLAN = parse_plan(
+    EXACT.model_dump()
+    | {
+        "columns": dict.fromkeys(VISITS, NUMERIC)
+        | {"stage": levels("10", "1", "2"), "entry": NUMERIC | {"date": True}, "ill": levels("0", "1")}
+    }
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "rows"),
+    [("stage >= 2", 20), ("stage < 1.5", 10), ("entry >= 1978-01-01", 20), ("entry == '1977-12-31'", 20)],
+)
+def test_a_condition_can_order_numeric_levels_and_compare_dates(text, rows):
+    assert ask(Count(where=(text,)), VISITS_PLAN, {"a": VISITS})[1].json["rows"] == rows
+    with pytest.raises(AnalyticsError, match=r"is categorical|derive a column"):
+        amend(amend(VISITS_PLAN, disclosure="guarded"), where=[text])
+
+
+@pytest.mark.parametrize("column", [NUMERIC, levels("0", "1", "2", "3")])
+def test_rows_of_weight_0_are_excluded(column):
+    plan = parse_plan(VISITS_PLAN.model_dump() | {"columns": VISITS_PLAN.columns | {"w": column}})
+
+    _, report = ask(with_options(glm_query("ill ~ n", plan, family="binomial"), plan, weights="w"), plan, {"a": VISITS})
+
+    assert (report.json["rows"], report.json["nobs"], report.json["events"]) == (32, 32, 16)
+    assert dict(report.facts)["Rows excluded"] == "8 (8 not meeting w != 0)"
+
+
+def test_formulas_need_no_amendment():
+    _, report = ask(glm_query("n ~ offset(log(years))", VISITS_PLAN, family="poisson"), VISITS_PLAN, {"a": VISITS})
+
+    assert report.json["terms"][0]["ratio"] == pytest.approx(sum(VISITS["n"]) / sum(VISITS["years"]))
+    with pytest.raises(AnalyticsError, match=r"factor\(years, levels = c\("):
+        glm_query("n ~ factor(years)", VISITS_PLAN)

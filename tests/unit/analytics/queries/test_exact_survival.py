@@ -168,6 +168,20 @@ def test_an_undefined_test_of_proportional_hazards_leaves_the_fit(days, warning)
     assert any(warning in each for each in report.warnings)
 
 
+@pytest.mark.parametrize(("arm", "robust"), [("a", False), ("a", True), ("b", False)])
+def test_a_level_without_events_leaves_the_test_and_the_contrasts_of_the_others(arm, robust):
+    formula, rows = "Surv(days, status == 1) ~ age + arm", ROWS | {"status": ROWS["status"] * (ROWS["arm"] != arm)}
+    others = {name: values[ROWS["arm"] != arm] for name, values in rows.items()}
+
+    report = cox(formula, rows, ph_test=True, robust=robust, contrasts=("armc - armb" if arm == "a" else "armc",))
+
+    expected = cox(formula, others, ph_test=True, robust=robust).json
+    assert_columns(report.json["ph_test"], {key: [each[key] for each in expected["ph_test"]] for key in ("df", "p")})
+    for key in "estimate", "std_error":
+        assert report.json["contrasts"][0][key] == pytest.approx(expected["terms"][1][key], rel=1e-5)
+    assert b"arm: b: NA" in render(report, "svg")
+
+
 def test_guarded_studies_reject_what_their_rules_do_not_cover():
     with pytest.raises(AnalyticsError, match="--competing needs an exact study"):
         km(disclosure="guarded", competing=True)

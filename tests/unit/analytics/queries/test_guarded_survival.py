@@ -58,6 +58,24 @@ def test_every_probability_and_median_is_right_or_withheld(version, sites):
 
 
 @MERGING
+@pytest.mark.parametrize("step", [2, 15])
+def test_rounding_to_the_grid_makes_no_probability_or_range_wrong(version, sites, step):
+    for seed in range(4):
+        random = np.random.RandomState(seed)
+        events, ends = np.ceil(random.exponential([[40], [25]], (2, 1500)))
+        time, event = np.minimum(events, ends), events <= ends
+        exact = ecdf(CensoredData.right_censored(time, ~event)).sf
+
+        report = km(time, event, version=version, sites=sites, grid=tuple(np.arange(0.0, 300, step)))
+
+        for each in report.json["groups"][0]["steps"]:
+            value = exact.evaluate(each["time"])
+            assert each.get("survival_min", 0) - 0.0051 <= value <= each.get("survival_max", 1) + 0.0051, each
+            assert each["survival"] is None or each["survival"] == pytest.approx(value, abs=0.0051), each
+        assert render(report, "svg")
+
+
+@MERGING
 def test_late_deaths_are_not_counted_early(version, sites):
     time = np.array([*range(10, 60, 5), 170, 175, 180, 185, *[190] * 31])[np.arange(45) * 7 % 45]
 
@@ -100,7 +118,7 @@ def test_a_time_between_the_points_of_a_coarse_grid_has_only_bounds():
     report = km(grid=(40.0, 80.0, 120.0), at=(60.0, 80.0))
 
     between, on_grid = report.json["at"]
-    assert (between["survival"], between["survival_min"]) == (None, on_grid["survival"])
+    assert (between["survival"], between["survival_min"]) == (None, on_grid["survival_min"])
     assert {step["time"] for step in km(grid=(40.0, 80.0, 120.0)).json["at"]} <= {40, 80, 120}
 
 

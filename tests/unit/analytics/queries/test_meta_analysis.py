@@ -66,6 +66,27 @@ def test_a_site_without_rows_or_events_has_no_estimate():
     assert (pooled["estimate"], pooled["i2"]) == (pytest.approx(report.json["site_estimates"][5]["estimate"]), None)
 
 
+@pytest.mark.parametrize(
+    ("formula", "family", "saturated"),
+    [
+        ("y ~ x + z", "poisson", ["(Intercept)", "x", "z"]),
+        ("y ~ arm + cluster(arm)", "poisson", ["(Intercept)", "armb"]),
+        ("y ~ arm + cluster(arm)", "gaussian", ["(Intercept)", "armb"]),
+        ("y ~ 0 + arm", "poisson", ["armb"]),
+    ],
+)
+def test_a_saturated_site_has_no_robust_standard_error(formula, family, saturated):
+    at = np.arange(63.0)
+    columns = {"y": 1 + at * 5 % 7, "x": at % 11, "z": at * at % 13, "arm": list("aab" * 21)}
+    study = Study(columns, [0] * 3 + [1, 2] * 30, disclosure="exact")
+
+    report = study.report(meta(study, formula, family).model_copy(update={"robust": True}))
+
+    tiny = [each for each in report.json["site_estimates"] if each["site"] == "s0"]
+    assert [each["name"] for each in tiny if each["reason"] == "too-few-rows"] == saturated
+    assert all(each["reason"] or each["std_error"] > 0.01 for each in report.json["site_estimates"])
+
+
 def test_a_guarded_meta_analysis_is_the_exact_one_if_each_site_passes_the_rules():
     guarded, exact = (Study(trial(), disclosure=level) for level in ("guarded", "exact"))
 

@@ -110,9 +110,10 @@ def _marker(row: Row, axis: Axis, y: float) -> Markup:
     if row.low is None or row.high is None or row.weight is None or not axis.low <= stable(row.value) <= axis.high:
         return _interval(row, axis, y)
     x = axis.at(row.value)
-    if row.is_pooled and axis.low <= stable(row.low) and stable(row.high) <= axis.high:
-        return tag("path", d=trace([(axis.at(row.low), y), (x, y - 7), (axis.at(row.high), y), (x, y + 7)]) + "Z")
-    side = max(_SQUARE_MAX * math.sqrt(row.weight / 100), 3)
     # A value beyond the axis makes format 1 omit its marker.
     whiskers = _interval(Estimate(row.label, math.inf, row.low, row.high), axis, y)
+    if row.is_pooled:
+        diamond = tag("path", d=trace([(axis.at(row.low), y), (x, y - 7), (axis.at(row.high), y), (x, y + 7)]) + "Z")
+        return diamond if axis.low <= stable(row.low) and stable(row.high) <= axis.high else join(whiskers, diamond)
+    side = max(_SQUARE_MAX * math.sqrt(row.weight / 100), 3)
     return join(whiskers, tag("rect", x=x - side / 2, y=y - side / 2, width=side, height=side))
