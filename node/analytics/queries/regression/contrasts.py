@@ -36,7 +36,8 @@ def estimate_contrast(text: str, fitted: Fitted) -> Result:
     assert fit.covariance is not None
     multiples = np.ldexp(parse_contrast(text, names), fitted.shifts)
     used, roots = multiples != 0, (multiply(multiples[None], root) for root in fit.roots)
-    if not fit.kept[used].all() or (fit.infinite[used].any() and are_infinite(*roots)[0]):
+    # The robust covariances of infinite coefficients have too few correct digits to subtract.
+    if not fit.kept[used].all() or (fit.infinite[used].any() and (fitted.objective.is_robust or are_infinite(*roots))):
         return {"name": text, "estimate": None, "std_error": None}
     error = math.sqrt(max(dot(multiples, apply(fit.covariance, multiples)) * fitted.dispersion, 0))
     return {"name": text, "estimate": finite(dot(multiples, fit.estimates)), "std_error": finite(error)}

@@ -16,6 +16,7 @@ from node.analytics.reports.output import as_text, render
 from node.analytics.spec.formula.models import cox_query
 from node.analytics.spec.survival import KaplanMeier
 from node.api import http_shapes
+from node.web.api.replies import _json
 from tests.unit.analytics.queries.regression.tables import Study
 
 R = json.loads(Path(__file__).with_name("exact_survival.json").read_text())
@@ -128,12 +129,14 @@ def test_figures_show_names_as_text(options):
         lambda: km(by="arm", competing=True),
         lambda: cox("Surv(days, status == 1) ~ age", meta_analysis=True),
         lambda: cox("Surv(days, status == 1) ~ age"),
+        lambda: cox("Surv(days, status == 1) ~ age + arm", ROWS | {"status": ROWS["status"] * (ROWS["arm"] != "b")}),
     ],
 )
 def test_a_remote_client_draws_the_same_figure(build):
     report, adapter = build(), TypeAdapter(http_shapes.StatsResult)
 
-    received = adapter.validate_python(json.loads(adapter.dump_json({"id": "3f9a", "report": report})))
+    reply = _json(adapter.dump_python({"id": "3f9a", "report": report}), 200)
+    received = adapter.validate_python(json.loads(reply.body))
 
     assert render(received["report"], "svg") == render(report, "svg")
 
@@ -178,7 +181,8 @@ def test_a_level_without_events_leaves_the_test_and_the_contrasts_of_the_others(
     expected = cox(formula, others, ph_test=True, robust=robust).json
     assert_columns(report.json["ph_test"], {key: [each[key] for each in expected["ph_test"]] for key in ("df", "p")})
     for key in "estimate", "std_error":
-        assert report.json["contrasts"][0][key] == pytest.approx(expected["terms"][1][key], rel=1e-5)
+        assert report.json["terms"][0][key] == pytest.approx(expected["terms"][0][key], rel=1e-5)
+        assert report.json["contrasts"][0][key] == (None if robust else pytest.approx(expected["terms"][1][key], 1e-5))
     assert b"arm: b: NA" in render(report, "svg")
 
 
