@@ -159,7 +159,7 @@ class Studies:
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: This site's own missing codes, each as `COLUMN=CODE`.
-            real: Values that only look like missing codes, each as `COLUMN=VALUE`.
+            real: Values that only look like missing codes, or rare levels to publish, each as `COLUMN=VALUE`.
             omit: Columns that count as missing in every row.
             drop_incomplete: Columns whose rows with a missing value are dropped from the whole study.
             drop_undeclared: Columns whose rows with an undeclared level are dropped from the whole study.
@@ -418,8 +418,9 @@ class Studies:
         is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
         if is_folder:
             raise InvalidArgument(f"{data} is a folder, but a study needs a table")
-        session, choices = self._session, parse_choices(**options)
-        id_ = await session.find("study", study)
+        session, details = self._session, await self.get(study)
+        choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())
+        id_ = parse_digest(details["id"], "study")
         with ExitStack() as stack:
             file, name = "", session.full_name(data_set) if data_set else ""
             if data:

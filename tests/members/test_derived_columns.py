@@ -5,12 +5,14 @@ import asyncio
 import pytest
 
 from node.analytics.data.amending import amend
+from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.recipe import encode_recipe
 from node.documents.result_page import verify_page
+from tests.members.test_opt_out import DATA, owner, table
 from tests.members.test_web_studies import write_genesis
-from tests.tools.sharing import client
+from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import PLAN, study_cluster
 
 pytestmark = pytest.mark.slow
@@ -36,3 +38,20 @@ async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiabl
         assert "Amended column old: derived as age >= 50; levels FALSE, TRUE" in outcome.notes
         assert (fit.json["rows"], fit.json["terms"][2]["name"]) == (70, "ns(age, knots = 55)2")
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
+
+
+async def test_an_opt_out_reaches_derived_columns_and_resuming_warns_if_one_now_singles_out_rows(tmp_path):
+    plan, questions = amend(parse_plan(PLAN), derive=["twice = 2 * age", "adult = cut(age, c(25, 50, Inf))"]), []
+    async with study_cluster(2) as net, owner(net.cluster["m2"], confirm=questions.append) as m2:
+        await add_rows(net.cluster, DATA, table(), tmp_path)
+        study = await net.propose(plan.model_dump())
+        await net.approve("m1")
+        await net.approve("m2", "", data_set=DATA)
+
+        await m2.data.exclude("rows", column="id", ids=[0])
+        await m2.studies.approve(study.hex())
+
+        (twice,) = (await net.run(Table1(variables=("twice",))))["result"]["variables"]
+        ages = [*range(20, 80), *range(22, 90)]
+        assert twice["overall"]["mean"] == pytest.approx(2 * sum(ages) / len(ages))
+        assert any("is NA singles out fewer than 5 rows" in note for note in questions[-1].notes)

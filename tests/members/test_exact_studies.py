@@ -85,6 +85,37 @@ async def test_approvals_add_levels_only_to_open_columns_and_the_page_verifies(t
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
 
 
+async def test_a_rare_level_is_published_only_once_confirmed():
+    columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
+    async with study_cluster(1) as net, client(net.cluster["m1"]) as m1:
+        write_rows(net.cluster["m1"], [*rows_of("m1"), (50, 1, "Jane Doe", 0), (51, 1, "other", 0)])
+        study = (await net.propose(EXACT | {"columns": columns})).hex()
+
+        with pytest.raises(OperatorRefusal, match=r"pass --real 'sex=Jane Doe' --real sex=other\."):
+            await net.approve("m1", choices=ACCEPT)
+        await m1.studies.approve(study, "rows.csv", real=["sex=other"], missing=["sex=Jane Doe"], accept_exact=True)
+
+        assert (await m1.studies.get(study))["plan"]["columns"]["sex"]["levels"] == ["F", "M", "other"]
+
+
+async def test_invalid_levels_from_an_owner_affect_neither_the_plan_nor_other_studies():
+    columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
+    async with study_cluster(2) as net:
+        study = await net.propose(EXACT | {"columns": columns})
+        await net.approve("m1", choices=ACCEPT)
+        levels = studies.AddLevels(study, tuple(("sex", f"level {at}") for at in range(256)))
+        with pytest.raises(AssertionError, match="owner"):
+            await net.submit(net.analyst, studies.CONTRACT, "add-levels", levels)
+        await net.submit("m2", studies.CONTRACT, "add-levels", levels)
+        await net.submit("m2", studies.CONTRACT, "approve", studies.Approve(study, ZERO_DIGEST, 60))
+        guarded = await net.propose()
+        await net.submit("m2", studies.CONTRACT, "add-levels", studies.AddLevels(guarded, (("sex", "X"),)))
+        await net.activate(guarded)
+
+        for each in study, guarded:
+            assert net.read("m1", "study", study=each.hex())["plan"]["columns"]["sex"]["levels"] == ["F", "M"]
+
+
 async def test_only_an_exact_version_that_took_effect_lets_the_others_continue_without_an_owner():
     async with study_cluster(2, analyst=False) as net:
 

@@ -204,10 +204,10 @@ def _with_levels_of(plan: Plan, reader: LevelReader, notes: list[str]) -> Plan:
         f"{name}: did not add {text!r}; if it means missing, approve with {option('--missing', name, text)}"
         for text in codes
     ]
-    if are_counts(reader.column, counts, plan.level_rows_min):
+    if are_counts(reader.column, counts, plan.k if plan.disclosure == "guarded" else 1):
         notes.append(f"{name}: numeric now, because it has numbers here that are not among its levels")
         return as_numeric(plan, name)
-    common = [level for level, rows in counts.items() if rows >= plan.level_rows_min and is_name(level)]
+    common = [level for level, rows in counts.items() if plan.may_add_level(level, rows) and is_name(level)]
     if common:
         plan = with_levels(plan, name, common)
         notes.append(f"{name}: added {listed(common)}")

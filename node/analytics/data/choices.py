@@ -1,7 +1,7 @@
 """What a data owner decides about its own rows when it approves a study. None of it goes on the ledger."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
@@ -14,7 +14,7 @@ class Choices(Strict):
     missing: dict[str, tuple[str, ...]] = {}
     """This site's own missing codes, by column."""
     real: dict[str, tuple[str, ...]] = {}
-    """Values that only look like missing codes, by column."""
+    """Values that only look like missing codes, or rare levels that an open column may publish, by column."""
     omit: tuple[str, ...] = ()
     """Columns that count as missing in every row, and need not exist."""
     drop_incomplete: tuple[str, ...] = ()
@@ -39,10 +39,12 @@ def parse_choices(
     drop_undeclared: Sequence[str] = (),
     trim_cohorts: bool | None = None,
     accept_exact: bool = False,
+    open_columns: Collection[str] = (),
 ) -> Choices:
     """Parse the options' values. Raises `AnalyticsError`."""
-    if texts := [text for text in real if as_number(text.rpartition("=")[2]) is None]:
-        raise AnalyticsError(f"invalid --real {texts[0]!r}: write COLUMN=VALUE, where the value is a number")
+    for text in real:
+        if as_number(text.rpartition("=")[2]) is None and by_column("--real", "VALUE", [text]).keys() - {*open_columns}:
+            raise AnalyticsError(f"invalid --real {text!r}: write COLUMN=VALUE, where the value is a number")
     return Choices(
         missing=by_column("--missing", "CODE", missing),
         real=by_column("--real", "VALUE", real),

@@ -1,6 +1,6 @@
 """Computes a site's derived columns, and checks them. Messages name rows, so they are for the data owner only."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 import numpy as np
@@ -95,6 +95,25 @@ def isolating_derived(plan: Plan, frame: Frame, kept: NDArray[np.bool_], omit: C
                     f"counts missing values exactly. Have the expression changed, or pass {option('--omit', name)}"
                 )
     return problems
+
+
+def similar_groups(plan: Plan, frame: Frame, kept: NDArray[np.bool_]) -> Iterator[str]:
+    """Warnings for the owner of a guarded study, whose cell rules don't compare the groups of two columns."""
+    codes = {name: own[kept].astype(np.int64) - MISSING_CODE for name, own in frame.codes.items()}
+    for name in [name for name in codes if plan.columns[name].expression]:
+        own = codes.pop(name)
+        for other, theirs in codes.items():
+            shape = (own.max() + 1, theirs.max() + 1)
+            both = np.bincount(own * shape[1] + theirs, minlength=shape[0] * shape[1]).reshape(shape)
+            # The first row and column are those of missing values.
+            first, second = both.sum(axis=1)[1:, None], both.sum(axis=0)[1:]
+            differing = (first + second - 2 * both[1:, 1:])[np.minimum(first, second) >= plan.k]
+            if ((differing > 0) & (differing < plan.k)).any():
+                yield (
+                    f"WARNING: a group of {name} and one of {other} differ by fewer than {plan.k} of your rows, whose "
+                    f"values two queries could reveal. Unless you accept that, pass {option('--omit', name)}"
+                )
+                break
 
 
 def _rows(mask: NDArray[np.bool_]) -> str:

@@ -1,6 +1,6 @@
 """Finds the levels that a site's approval adds to the open columns of an exact study."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from node.analytics.data.choices import Choices, option
@@ -18,9 +18,12 @@ from node.tables.read_as import ReadAs
 ADDED_MAX: Final = 12
 """For one column. More are probably free text, or another coding."""
 
+Added = Mapping[str, Mapping[str, int]]
+"""The rows of each new level, by column."""
 
-def find_levels(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> dict[str, tuple[str, ...]]:
-    """The new levels, by column. Doubtful values stay undeclared, and so stop the approval. Raises `AnalyticsError`."""
+
+def find_levels(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> Added:
+    """Doubtful values stay undeclared, and so stop the approval. Raises `AnalyticsError`."""
     for name in plan.open_columns:
         if name in choices.drop_undeclared:
             # Another owner could add the level, which would bring the rows back.
@@ -33,27 +36,39 @@ def find_levels(source: TableSource, plan: Plan, choices: Choices, read_as: Read
     return {name: levels for name, levels in added.items() if levels}
 
 
-def describe_levels(added: dict[str, tuple[str, ...]]) -> Iterator[str]:
+def unconfirmed_levels(added: Added, plan: Plan, choices: Choices) -> Iterator[str]:
+    """What stops the approval, even an unattended one: a rare value could be a name, and the ledger keeps it."""
+    for name, levels in added.items():
+        rare = [level for level, rows in levels.items() if not plan.may_add_level(level, rows)]
+        if rare := [level for level in rare if level not in choices.real.get(name, ())]:
+            yield (
+                f"{name}: approving would publish {listed(rare)}, which fewer than {plan.k} of your rows have. If "
+                f"those are standard categories, pass {' '.join(option('--real', name, level) for level in rare)}. "
+                f"Or pass {option('--missing', name, 'VALUE')} for each, or {option('--omit', name)}"
+            )
+
+
+def describe_levels(added: Added) -> Iterator[str]:
     """The notes for the owner."""
     for name, levels in added.items():
         yield (
             f"WARNING: {name}: approving adds {listed(levels)} to the plan, permanently and for all members to read. "
             f"If that is another spelling of a level, recode it. To keep it private, pass "
-            f"{option('--missing', name, levels[0])}"
+            f"{option('--missing', name, next(iter(levels)))}"
         )
 
 
-def _new_levels(reader: LevelReader) -> tuple[str, ...]:
-    column = reader.column
+def _new_levels(reader: LevelReader) -> dict[str, int]:
+    column, rows = reader.column, merged_spellings(reader.undeclared)
     if reader.coding_problem() or differing_in_zeros(list(reader.undeclared), column.levels):
-        return ()
+        return {}
     # A word among numbers would change how models use the column.
     has_numbers = all(as_number(level) is not None for level in column.levels)
     added: list[str] = []
     # In ascending order, so that an 8 after a new 7 is not taken for a missing code.
-    for text in in_r_order(merged_spellings(reader.undeclared)):
+    for text in in_r_order(rows):
         known = column.model_copy(update={"levels": (*column.levels, *added)})
         is_level = is_name(text) and not means_missing(text, known, is_labelled=True)
         if is_level and (not has_numbers or as_number(text) is not None):
             added.append(text)
-    return tuple(added) if len(added) <= ADDED_MAX else ()
+    return {level: rows[level] for level in added} if len(added) <= ADDED_MAX else {}

@@ -16,7 +16,7 @@ from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
-from node.analytics.data.deriving import isolating_derived, with_formula_columns
+from node.analytics.data.deriving import isolating_derived, similar_groups, with_formula_columns
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
@@ -122,7 +122,8 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
     site = Site(plan, frame, choices, kept, missing, {}, incomplete, (*notes,), (*describe_suspected(table.suspected),))
     if plan.disclosure != "guarded":
         return site
-    site = replace(site, problems=(*site.problems, *isolating_derived(plan, frame, table.kept, choices.omit)))
+    problems = (*site.problems, *isolating_derived(plan, frame, table.kept, choices.omit))
+    site = replace(site, problems=problems, notes=(*notes, *similar_groups(plan, frame, table.kept)))
     return _check_cohorts(site, _decode(history), owners)
 
 

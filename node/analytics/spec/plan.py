@@ -206,10 +206,9 @@ class Plan(Strict):
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
     """If two differ by fewer than k of a site's rows, that site trims the later one, or vetoes it."""
 
-    @property
-    def level_rows_min(self) -> int:
-        """The rows that a site must have of a level for Lepton to add it to the plan, which is public."""
-        return self.k if self.disclosure == "guarded" else 1
+    def may_add_level(self, level: str, rows: int) -> bool:
+        """Whether a site's value may enter the public plan unconfirmed. A short one, such as IV, is no name or id."""
+        return rows >= self.k or (self.disclosure == "exact" and len(level) <= 2)
 
     @property
     def open_columns(self) -> tuple[str, ...]:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from node.analytics.data.open_columns import describe_levels, find_levels
+from node.analytics.data.open_columns import Added, describe_levels, find_levels, unconfirmed_levels
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import read_unchecked
 from node.analytics.data.site import Site, open_site
@@ -58,7 +58,8 @@ class Worker:
         return self._contribute(Contribute.model_validate(header), *parts)
 
     def _load(self, request: Load, plan: bytes, *history: bytes) -> Reply:
-        source, read_as, added = file_source(Path(request.table.path)), parse_read_as(request.table.read_as), {}
+        source, read_as = file_source(Path(request.table.path)), parse_read_as(request.table.read_as)
+        added: Added = {}
         if request.again:
             self._loaded, declared = None, decode_plan(plan)
             if added := find_levels(source, declared, request.table.choices, read_as):
@@ -74,8 +75,8 @@ class Worker:
             incomplete=site.incomplete,
             vetoes=vetoes,
             notes=(*notes, *describe_levels(added)),
-            problems=site.problems,
-            levels=added,
+            problems=(*site.problems, *unconfirmed_levels(added, site.plan, site.choices)),
+            levels={name: tuple(own) for name, own in added.items()},
         ), ()
 
     def _contribute(

@@ -48,6 +48,8 @@ class _Parser:
 
     def __init__(self, text: str, names: Sequence[str]) -> None:
         self._text, self._rest, self._names = text, text.strip(), names
+        spellings = [(each, name) for name in names for each in (name, f"`{name}`") if each in text]
+        self._spellings = sorted(spellings, key=lambda pair: -len(pair[0]))
 
     def parse(self) -> Array:
         value = self._sum(0)
@@ -97,13 +99,12 @@ class _Parser:
 
     def _name(self) -> str | None:
         """Names may contain operators, as `treatrIFN-g` does, so the longest one wins."""
-        spellings = {each: name for name in self._names for each in (name, f"`{name}`")}
-        for spelling in sorted(spellings, key=len, reverse=True):
+        for spelling, name in self._spellings:
             if self._rest.startswith(spelling) and not re.match(r"[\w.:]", self._rest[len(spelling) :]):
-                if self._names.count(spellings[spelling]) > 1:
+                if self._names.count(name) > 1:
                     self._fail(f"two coefficients are named {spelling}. Rename a column")
                 self._take(len(spelling))
-                return spellings[spelling]
+                return name
         return None
 
     def _take(self, characters: int) -> str:

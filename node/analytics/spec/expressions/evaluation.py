@@ -5,7 +5,7 @@ No error depends on the rows, so every member can validate an expression, and no
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import reduce
+from functools import cache, lru_cache, reduce
 from itertools import pairwise
 from typing import Final
 
@@ -48,7 +48,7 @@ class Evaluator:
     """Raises `AnalyticsError`. `read` returns a column's value."""
 
     def __init__(self, read: Callable[[str], Value]) -> None:
-        self._read = read
+        self._read = cache(read)
         self._entries = 0
 
     def value(self, node: Node) -> Value:
@@ -286,10 +286,15 @@ def _as_number(value: Value, node: Node) -> Value:
     """A level such as "2" equals the number."""
     if value.kind != "text":
         return value
-    numbers = [{"TRUE": 1.0, "FALSE": 0.0}.get(level, as_number(level)) for level in value.levels]
-    if None in numbers:
+    if None in (numbers := _level_numbers(value.levels)):
         raise AnalyticsError(f"{node} compares a number with the text {listed(value.levels)}. Use numbers or levels.")
     return number(value.translated([each or 0.0 for each in numbers]))
+
+
+@lru_cache(maxsize=8)
+def _level_numbers(levels: tuple[str, ...]) -> tuple[float | None, ...]:
+    """Cached, because %in% compares the same levels with each entry."""
+    return tuple({"TRUE": 1.0, "FALSE": 0.0}.get(level, as_number(level)) for level in levels)
 
 
 def _unified(values: Sequence[Value], node: Node) -> tuple[Value, list[Array]]:

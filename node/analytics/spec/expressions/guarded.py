@@ -32,11 +32,15 @@ def shape_of(node: Node, column_shape: Callable[[str], Shape | None]) -> Shape:
         _reject(node, "conditions, limits, rounding and exp() can make a number depend on a single row")
     degrees, subtracts = zip(*(shape_of(operand, column_shape) for operand in node.operands), strict=True)
     degree, is_pole = sum(degrees) if name in ("*", "/") else max(degrees), name == "/" and degrees[1] and subtracts[1]
+    is_curved = name in ("sqrt", *_LOGARITHMS)
     if name == "^":
         if node.operands[1].columns:
             _reject(node, "a column in an exponent singles out extreme rows")
         power = float(_constant(node.operands[1]).data)
         degree, is_pole, subtracts = degree * max(abs(power), 1), power < 0 and subtracts[0], subtracts[:1]
+        is_curved = not power.is_integer()
+    if is_curved and any(subtracts):
+        _reject(node, "a root or a logarithm of a difference singles out the rows in which that is 0")
     if is_pole:
         _reject(node, "dividing by a difference or a logarithm singles out the row in which that is closest to 0")
     if not degree <= DEGREE_MAX:

@@ -76,6 +76,8 @@ class Resumptions:
             f"amend {study.id.hex()[:8]}"
             for column in loaded.levels
         ]
+        # With fewer rows, a derived column may single out some.
+        notes = (*notes, *loaded.problems)
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal("\n".join(problems))

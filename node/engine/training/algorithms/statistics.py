@@ -96,7 +96,11 @@ def encoded_plan_of(study: StudyView) -> bytes:
 
 @lru_cache(maxsize=CACHED_MAX)
 def _completed(plan: bytes, added: tuple[tuple[str, str], ...]) -> bytes:
-    return encode_plan(with_added_levels(_plan(plan), added))
+    try:
+        return encode_plan(with_added_levels(_plan(plan), added))
+    except AnalyticsError:
+        # One owner's levels must not invalidate what the others approved. Sites that lack a level then refuse queries.
+        return plan
 
 
 def computation_of(

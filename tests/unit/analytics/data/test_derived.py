@@ -188,6 +188,7 @@ def test_invalid_formula_has_a_remedy(formula, remedy):
             "x * b",
         ),
         *("x / (y - 7.001)", "x / (y + -7)", "x * log(y)^-1", "x^4", "(x * y)^2", "x / gap", "square^2"),
+        *("sqrt(gap^2) + gap", "(gap^2)^1e-9", "x * log(gap^2 + 1e-300)"),
     ],
 )
 def test_owners_reject_a_guarded_plan_with_a_number_that_could_single_out_a_row(text):
@@ -240,6 +241,18 @@ def test_a_few_undefined_values_stop_only_a_guarded_approval():
     assert "singles out fewer than 5 rows" in derived(text, plan=GUARDED).problems[-1]
     assert not any("singles" in each for each in derived(text, Choices(omit=("new",)), GUARDED).problems)
     assert f"new: {text} is NA in data row 12 with no missing input" in derived(text).notes
+
+
+@pytest.mark.parametrize(
+    ("text", "omit", "warns"),
+    [("g == 'a' | x == 31", (), True), ("g == 'a' | x == 31", ("new",), False), ("g == 'a' | x > 30", (), False)],
+)
+def test_a_guarded_approval_warns_about_a_derived_group_that_is_nearly_another(text, omit, warns):
+    plan, columns = plan_of({"x": NUMBER, "g": levels(*"abc")}), {"x": range(60), "g": "abc" * 20}
+
+    notes = derived(text, Choices(omit=omit), plan, columns).notes
+
+    assert any("a group of new and one of g differ by fewer than 5" in note for note in notes) == warns
 
 
 def test_division_by_zero_is_an_error_until_the_zero_is_missing():

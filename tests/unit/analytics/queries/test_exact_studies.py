@@ -216,6 +216,7 @@ def test_other_sites_fit_the_draft_despite_decimals_and_rare_levels():
     assert [plan.categorical(name).levels for name in added] == [("0", "1", "2", "3"), ("A", "B", "C", "D")]
     assert any("fewer than 5 rows here have 'C'" in note for note in draft.notes)
     assert fit_to_data(draft.plan, table(other))[0].categorical("arm").levels == ("A", "B", "C", "D")
+    assert fit_to_data(plan, table(other | {"arm": ["Jane Doe"]}))[0].columns["arm"] == plan.columns["arm"]
     assert amend(plan, levels=["arm=E"]).open_columns == ("stage", "arm")
     assert not amend(plan, disclosure="guarded").open_columns
 
