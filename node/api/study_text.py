@@ -114,15 +114,6 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     return lines
 
 
-def term_changes(old: Study, new: Study) -> list[tuple[str, str]]:
-    """What an amendment changes outside the plan."""
-    before, after = (dict(term_rows({**study, "sites": {}, "used": 0})) for study in (old, new))
-    labels: tuple[str, ...] = ("purpose", "data owners", "analysts", "automatic queries", "quota", "expires")
-    labels += tuple(label for label, _ in about_rows(old.get("about", {}) | new.get("about", {})))
-    texts = ((label, before.get(label, "none"), after.get(label, "none")) for label in labels)
-    return [(label, f"{text} (was: {earlier})") for label, earlier, text in texts if earlier != text]
-
-
 def _is_exact(study: Study) -> bool:
     return (study["plan"] or {}).get("disclosure") == "exact"
 

@@ -154,8 +154,9 @@ def approve(
     Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
     the study's queries without asking. The ledger records your row count and which of your columns have missing values.
 
-    It stops if a value looks like an undeclared missing code, until you pass --missing or --real. It also stops if
-    the data set differs in fewer than k rows from a version that another study uses.
+    It stops if a value looks like an undeclared missing code, until you pass --missing or --real. The same goes for
+    a rare level that it would add to an open column. It also stops if the data set differs in fewer than k rows from a
+    version that another study uses.
 
     For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
     that approval's data and options. If you name data with another name than before, only --omit carries over.

@@ -105,11 +105,6 @@ def with_cohort(plan: Plan, name: str | None, where: Sequence[str], complete: Se
     return parse_plan(fields), name
 
 
-def with_complete_cases(plan: Plan, columns: Sequence[str]) -> tuple[Plan, str]:
-    """Add the cohort that R would use for these columns, and return its name too."""
-    return with_cohort(plan, None, (), columns)
-
-
 def only_columns(plan: Plan, columns: Sequence[str]) -> Plan:
     """The plan of a local query: its own columns, so that a typo in another one doesn't stop it, and all rows."""
     needed = with_inputs(plan, [name for name in columns if name != SITE and plan.column(name)])

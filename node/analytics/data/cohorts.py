@@ -47,13 +47,6 @@ def select_cohort(
         else:
             passes = _meets(plan, condition, frame)
         exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
-    for text in query.computed_columns:
-        if text in frame.numbers and np.isinf(frame.numbers[text][mask]).any():
-            raise Blocked(
-                Rule.DOMAIN,
-                f"{text} is infinite in some rows, such as after a division by 0 or log(0). Change it, or exclude "
-                "those rows with --where.",
-            )
     return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
 
 

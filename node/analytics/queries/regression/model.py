@@ -117,6 +117,13 @@ class ModelProcedure(Procedure):
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         analysis = self.analysis
+        for text in self._model.computed_columns:
+            if text in frame.numbers and np.isinf(frame.numbers[text]).any():
+                raise Blocked(
+                    Rule.DOMAIN,
+                    f"{text} is infinite in some rows, such as after a division by 0 or log(0). Change it, or "
+                    "exclude those rows with --where.",
+                )
         if not analysis.is_guarded:
             return
         if any(self._count_invalid(frame)):

@@ -2,6 +2,7 @@
 
 import datetime
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -16,6 +17,7 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import procedure_for
 from node.analytics.reports.build import build_report
 from node.analytics.spec.descriptive import Count, Table1
@@ -255,11 +257,20 @@ def test_a_guarded_approval_warns_about_a_derived_group_that_is_nearly_another(t
     assert any("a group of new and one of g differ by fewer than 5" in note for note in notes) == warns
 
 
+def test_an_infinite_value_in_a_formula_blocks_the_query_without_naming_the_site():
+    query, site = glm_query("x ~ I(1/y)", EXACT), open_site(table(R["edges"]), EXACT)
+    analysis, frames = Analysis(EXACT, query, ("a",)), [site.select(query).frame]
+
+    outcome = run_federated(analysis, frames).outcome
+
+    assert (outcome.rule, "I(1/y) must be finite" in outcome.message) == ("invalid-values", True)
+    with pytest.raises(Blocked, match="infinite in some rows"):
+        run_locally(replace(analysis, is_protected=False), frames, rules=False)
+
+
 def test_division_by_zero_is_an_error_until_the_zero_is_missing():
     with pytest.raises(AnalyticsError, match=r"x/y is infinite in data row 7,"):
         derived("x/y")
-    with pytest.raises(Blocked, match="infinite"):
-        fit("y ~ I(1/status)")
 
     assert derived("x/y", Choices(missing={"y": ("0",)})).frame.present("new").sum() == 6
 

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.analytics.data.amending import amend, fit_to_data, only_columns, with_complete_cases
+from node.analytics.data.amending import amend, fit_to_data, only_columns, with_cohort
 from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.data.drafting import draft_plan, local_plan
 from node.analytics.data.reading import read_rows
@@ -163,7 +163,7 @@ def test_options_amend_the_plan():
         old={"complete": ["stage"]},
     )
     assert list(amended.cohorts) == ["all", "old", "t_from_65"]
-    assert with_complete_cases(plan, ["stage", "site"]) == (plan, "old")
+    assert with_cohort(plan, None, (), ["stage", "site"]) == (plan, "old")
 
 
 @pytest.mark.parametrize(

@@ -17,11 +17,12 @@ from node.analytics.queries.registry import procedure_for
 from node.analytics.queries.validate import frame_of
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import FORMATS, render
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.formula.models import glm_query, with_options
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
+from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.studies.store import is_exact
@@ -86,6 +87,21 @@ def test_a_policy_on_contributors_applies_and_keeps_empty_sites_anonymous():
 
     assert (two.json["has_empty_site"], two.json["empty_sites"]) == (True, [])
     assert three.outcome.rule == Rule.CONTRIBUTORS
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        Table1(variables=("bp",), by="old"),
+        Crosstab(row="sex", column="old"),
+        Histogram(column="age", by="old"),
+        KaplanMeier(time="age", event="sex", event_level="M", by="old"),
+    ],
+)
+def test_a_policy_on_contributors_blocks_a_group_of_one_site(query):
+    run, _ = ask(query, amend(EXACT, derive=["old = age > 60"]), safeguards=Safeguards(sites_min=2))
+
+    assert "each group and cell" in run.outcome.message
 
 
 def test_a_condition_can_leave_out_a_site_unless_a_policy_forbids_results_by_site():
