@@ -77,7 +77,7 @@ class Resumptions:
             for column in loaded.levels
         ]
         # With fewer rows, a derived column may single out some.
-        notes = (*notes, *loaded.problems)
+        notes += loaded.problems
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal("\n".join(problems))
