@@ -160,7 +160,8 @@ test_that("rotterdam: generalized linear models have R's methods", {
 
 test_that("a guarded study gives estimates, and explains what it withholds", {
   expect_error(fed_count(connect()), "several studies")
-  study <- connect(study = "guarded")
+  expect_error(fed_count(connect(study = "cgd", token = Sys.getenv("ANALYST"))), class = "lepton_forbidden")
+  study <- connect(token = Sys.getenv("ANALYST"))
   expect_setequal(columns(study)$name, setdiff(names(tables$guarded), "site"))
   fit <- fed_glm(study, death ~ age + meno, binomial)
   oracle <- glm(death ~ age + meno, binomial, tables$guarded, control = tight_glm)

@@ -9,6 +9,7 @@ import pytest
 from node.api import Member
 from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
+from node.app.folder.users import Users
 from node.documents.result_page import verify_page
 from node.edge.storage.genesis import read_genesis
 from node.local.processes import ProcessCluster
@@ -58,11 +59,13 @@ async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp
     await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
     for table in DERIVED:
         await start_study(cluster, tmp_path, table, "exact")
-    await start_study(cluster, tmp_path, "guarded", "guarded")
+    guarded = await start_study(cluster, tmp_path, "guarded", "guarded")
     folder = Folder(cluster.folder("m1"))
-    token = token_of(SimpleNamespace(folder=folder), "ana", "admin")
+    member = SimpleNamespace(folder=folder)
+    tokens = {"LEPTON_TOKEN": token_of(member, "ana", "admin"), "ANALYST": token_of(member, "ben", "analyst")}
+    Users(folder).assign("ben", "study", guarded)
 
     script = f"testthat::test_file('{HERE / 'studies.R'}', 'check', stop_on_failure = TRUE)"
-    await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token, RESULTS=str(tmp_path))
+    await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, RESULTS=str(tmp_path), **tokens)
 
     assert verify_page(tmp_path / "fit.html", read_genesis(folder.genesis)).result["rows"] == 2982

@@ -29,10 +29,6 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   if (!is.call(expression)) return(expression)
   if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
   parts <- as.list(expression)
-  if (is_call(expression, "ns") && !"Boundary.knots" %in% names(parts)) {
-    warn("ns() takes its boundary knots from the study's plan, not from the range of the rows, so its coefficients ",
-         "differ from R's. Pass Boundary.knots to choose them.")
-  }
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
   if (is_call(expression, c("cut", "%in%")) && length(parts) > 2 && !"breaks" %in% names(parts)) is_constant[3] <- TRUE
   for (at in seq_along(parts)[-1]) {

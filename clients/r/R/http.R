@@ -11,8 +11,6 @@ fail <- function(..., type = NULL, fields = list()) {
   stop(structure(condition, class = c(own, "lepton_error", "error", "condition")))
 }
 
-warn <- function(...) warning(warningCondition(printable(paste0(...)), class = "lepton_warning"))
-
 printable <- function(text) gsub("[\\x{01}-\\x{09}\\x{0b}-\\x{1f}\\x{7f}-\\x{9f}]", "?", enc2utf8(text), perl = TRUE)
 
 # Returns a method's result, or the bytes of a file.

@@ -25,7 +25,8 @@ columns <- function(study) {
   described <- lapply(names(declared), function(name) {
     column <- declared[[name]]
     levels <- if (length(column$levels)) paste(column$levels, collapse = ", ")
-    list(name = name, kind = column$kind, levels = levels, label = column$label, unit = column$unit)
+    kind <- if (isTRUE(column$date)) "date" else if (isTRUE(column$identifier)) "identifier" else column$kind
+    list(name = name, kind = kind, levels = levels, label = column$label, unit = column$unit)
   })
   as_frame(described, c("name", "kind", "levels", "label", "unit"))
 }
@@ -49,11 +50,14 @@ study_id <- function(study) {
   wanted <- study$study
   if (!is.null(wanted)) known <- known[known$name == wanted | startsWith(as.character(known$id), tolower(wanted)), ]
   if (!nrow(known)) {
-    fail("You are assigned to no study", if (!is.null(wanted)) paste(" with the name or id", wanted),
-         ". Check studies(connect(url)), or ask an admin.")
+    fail("There is no study", if (!is.null(wanted)) paste(" with the name or id", wanted),
+         ". studies(connect(url)) lists them.")
   }
   active <- known[known$state == "active", ]
   if (nrow(active) > 1) {
+    # For an analyst, the server's default is the only study that it is assigned to.
+    own <- tryCatch(call_api(study$login, "studies.get")$id, lepton_invalid_argument = function(error) NULL)
+    if (isTRUE(own %in% active$id)) return(own)
     fail("There are several studies. Pass one to connect(), as study: ",
          paste0(substr(active$id, 1, 8), " (", active$name, ")", collapse = ", "))
   }

@@ -7,8 +7,8 @@
 \alias{lepton-package}
 \title{Connect to a Study}
 \description{
-  \code{connect} checks your token with your organisation's Lepton member. \code{studies} lists the studies that you are
-  assigned to, \code{columns} a study's columns, and \code{queries} its recent queries.
+  \code{connect} checks your token with your organisation's Lepton member. \code{studies} lists the member's
+  studies, \code{columns} a study's columns, and \code{queries} its recent queries.
 }
 \usage{
 connect(url = Sys.getenv("LEPTON_REMOTE"), study = NULL, token = NULL, ca_file = NULL)
@@ -18,8 +18,8 @@ queries(study)
 }
 \arguments{
   \item{url}{The address of the member's dashboard. It must use HTTPS, except on loopback.}
-  \item{study}{For \code{connect}, a study's name, which follows its amendments, or a prefix of its id. By default, your
-    only active study. For the other functions, the result of \code{connect}.}
+  \item{study}{For \code{connect}, a study's name, which follows its amendments, or a prefix of its id. By default, the
+    only one that you are assigned to. For the other functions, the result of \code{connect}.}
   \item{token}{By default, the environment variable \env{LEPTON_TOKEN}, or else the token that \command{lepton login}
     stored. It is never saved with the connection or a result.}
   \item{ca_file}{A PEM file of certificates to trust instead of the system's. By default, \env{LEPTON_CA_FILE}.}

@@ -37,7 +37,6 @@ test_that("the workspace supplies constants, but never a term or a column", {
   )
   expect_equal(text(y ~ I(`a b` / 0.1) + I(x > limit)), "y ~ I(`a b`/0.1) + I(x > 7)")
   expect_error(text(y ~ cut(x, breaks = median(x))), "rows stay at their sites")
-  expect_warning(text(y ~ ns(x, knots = 1)), "Boundary.knots")
 })
 
 test_that("another link or family is refused", {
