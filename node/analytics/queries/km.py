@@ -322,4 +322,7 @@ def event_code(analysis: Analysis, query: KaplanMeier) -> int:
     if query.event_level is None and len(levels) == 2:
         return 1
     problem = "does not have two levels" if query.event_level is None else f"has no level {query.event_level}"
-    raise AnalyticsError(f"Column {query.event} {problem}. Name the event with --event-level: {', '.join(levels)}.")
+    advice = f"Name the event with --event-level: {', '.join(levels)}."
+    if query.event_level is None and len(levels) > 2 and not analysis.is_guarded:
+        advice += " That censors the other levels. If they are competing risks, pass --competing instead."
+    raise AnalyticsError(f"Column {query.event} {problem}. {advice}")

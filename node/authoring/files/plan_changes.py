@@ -1,9 +1,12 @@
 """Describes a study's plan, and what an amendment changes in it."""
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.common.units import counted
+
+_REMOVED_LISTED_MAX: Final = 10
 
 
 def column_rows(plan: Plan) -> list[tuple[str, str]]:
@@ -51,7 +54,9 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
 def _point_changes(label: str, old: Sequence[float], new: Sequence[float]) -> list[tuple[str, str]]:
     """A definition shows only the first and last points, but moving any point slightly can isolate a row."""
     parts = [
-        f"{verb} {', '.join(repr(repr(point).removesuffix('.0')) for point in sorted(points))}"
+        f"removes {len(points):,} points from {min(points):g} to {max(points):g}"
+        if verb == "removes" and len(points) > _REMOVED_LISTED_MAX
+        else f"{verb} {', '.join(repr(repr(point).removesuffix('.0')) for point in sorted(points))}"
         for verb, points in (("adds", {*new} - {*old}), ("removes", {*old} - {*new}))
         if points
     ]

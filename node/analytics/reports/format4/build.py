@@ -9,7 +9,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.reports.format1.build import ENVELOPE, MALFORMED, _describe_cohort, _exclusions
 from node.analytics.reports.format1.descriptive import count_or_hidden
 from node.analytics.reports.format1.report import Report
-from node.analytics.reports.format4.definitions import definitions
+from node.analytics.reports.format4.definitions import definitions, spline_warnings
 from node.analytics.reports.format4.inputs import Analysis, Result, Validate
 
 _ADDED: Final = ("exclusions", "has_empty_site", "empty_sites")
@@ -42,7 +42,9 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
         envelope = {key: result[key] for key in (*ENVELOPE, *(key for key in _ADDED if key in result))}
         # Without guards, the rows are the query's own complete cases unless the analyst chose a narrower cohort.
         exclusions = _exclusions(result, analysis, incomplete if analysis.is_guarded else ())
-        warnings = _with_remedy((*exclusions, *_empty_sites(result), *report.warnings), analysis)
+        warnings = _with_remedy(
+            (*exclusions, *_empty_sites(result), *report.warnings, *spline_warnings(analysis)), analysis
+        )
     except MALFORMED as error:
         raise AnalyticsError(
             f"the result of this {analysis.query.kind} query is malformed ({type(error).__name__}: {error}). A site "

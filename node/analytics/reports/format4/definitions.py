@@ -20,6 +20,25 @@ def definitions(analysis: Analysis) -> Iterator[tuple[str, str]]:
             text += f" {column.expression}"
     if used:
         yield "Derived columns", "; ".join(used)
-    variables = [each for term in query.terms for each in term] if isinstance(query, Glm | Cox) else []
-    if splines := {each.column: each.knots for each in variables if each.knots}:
+    if splines := _splines(analysis):
         yield "Boundary knots", "; ".join(f"{k[0]:.15g} and {k[-1]:.15g} in {name}" for name, k in splines.items())
+
+
+def spline_warnings(analysis: Analysis) -> Iterator[str]:
+    """Names the splines whose boundary knots neither the call nor the plan chose."""
+    for call, knots in _splines(analysis).items():
+        outer, columns = (knots[0], knots[-1]), analysis.plan.columns.items()
+        is_planned = any(name in call and column.boundary_knots == outer for name, column in columns)
+        if "Boundary.knots" not in call and not is_planned:
+            yield (
+                f"{call} took its boundary knots from the column's histogram cuts. R's default, the range of the rows, "
+                "is another model, with other estimates and tests for every term. For R's model, add "
+                "Boundary.knots = c(MIN, MAX) to the call, with the column's range. For this model in R, add "
+                f"Boundary.knots = c({outer[0]:.15g}, {outer[1]:.15g})."
+            )
+
+
+def _splines(analysis: Analysis) -> dict[str, tuple[float, ...]]:
+    query = analysis.query
+    terms = (*query.terms, *(query.ipw.terms if query.ipw else ())) if isinstance(query, Glm | Cox) else ()
+    return {each.column: each.knots for term in terms for each in term if each.knots}

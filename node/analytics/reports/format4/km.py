@@ -16,7 +16,13 @@ from node.analytics.reports.format4.build import REMEDY
 from node.analytics.reports.format4.inputs import Analysis, Descriptive, Result
 from node.analytics.reports.format4.render.survival import SurvivalFigure
 from node.analytics.reports.format4.survival_curves import Curve, Step, exact_curves
-from node.analytics.reports.format4.survival_guarded import WITHHELD, bounded_curve, interval_curve
+from node.analytics.reports.format4.survival_guarded import (
+    WITHHELD,
+    bounded_curve,
+    events_beyond_grid,
+    interval_curve,
+    outwards,
+)
 
 _MARKS_MAX: Final = 200
 """More marks of censorings would hide a curve."""
@@ -58,7 +64,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     every = [(group, curve, _listed(curve, method)) for group in groups for curve in group.curves]
     over_time = _step_table("Cumulative incidence" if query.competing else "Survival over time", heading, stated)
     tables = (
-        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method),
+        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method, grid[-1]),
         over_time,
         replace(_step_table("Steps", heading, every, with_counts=True), is_data=True),
     )
@@ -70,13 +76,14 @@ def report(result: Result, analysis: Analysis) -> Report:
         "time_resolution": max(gaps, default=0.0),
         "at_risk_times": list(ticks),
         "at": [
-            {"group": group.fields["level"], **({"cause": curve.cause} if query.competing else {}), **_json(step, name)}
+            {"group": group.fields["level"], **({"cause": curve.cause} if query.competing else {})}
+            | _stated_json(step, name, method)
             for group, curve, steps in stated
             for step in steps
         ],
     }
     title = f"{'Cumulative incidence over' if query.competing else 'Kaplan-Meier estimate of'} {query.time}"
-    facts = (*_facts(result, query, test), ("Resolution", _resolution(result, method, gaps)))
+    facts = (*_facts(result, query, test), ("Resolution", _resolution(result, method, gaps, grid[-1])))
     warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end))
     title += f" by {query.by}" if query.by else ""
     marks = ", and ticks mark censored rows" if any(figure.marks) else ""
@@ -87,8 +94,8 @@ def _group(fields: dict[str, Any], result: Result, query: Descriptive, grid: tup
     label, method = fields["level"] or "all", result.get("method")
     if method != "exact":
         curve = interval_curve(fields) if method == "intervals" else bounded_curve(fields, result, grid)
-        keys = ("level", "rows", "events", "hides_events", "events_beyond_grid")
-        return _Group(label, {key: fields[key] for key in keys}, [curve])
+        known = {key: fields[key] for key in ("level", "rows", "events", "hides_events")}
+        return _Group(label, known | {"events_beyond_grid": events_beyond_grid(fields, method)}, [curve])
     curves, events = (
         exact_curves(fields, result["causes"] if query.competing else [None]),
         sum(map(sum, fields["events"])),
@@ -108,16 +115,26 @@ def _stated(curve: Curve, times: Sequence[float]) -> list[Step]:
     ends = [0, *(bisect_right(curve.steps, time, key=lambda step: step.time) for time in times)]
     return [
         replace(
-            curve.at(time), events=sum(each.events for each in steps), censored=sum(each.censored for each in steps)
+            outwards(curve.at(time), curve.decimals),
+            events=sum(each.events for each in steps),
+            censored=sum(each.censored for each in steps),
         )
         for time, steps in zip(times, (curve.steps[first:last] for first, last in pairwise(ends)), strict=True)
     ]
 
 
 def _listed(curve: Curve, method: str) -> list[Step]:
-    if method == "bounds":
-        return [step for step in curve.steps if step.events or step.censored]
-    return list(curve.steps)
+    steps = (step for step in curve.steps if method != "bounds" or step.events or step.censored)
+    return [outwards(step, curve.decimals) for step in steps]
+
+
+def _stated_json(step: Step, name: str, method: str) -> dict[str, Any]:
+    """Merged steps don't say how many rows left between two times."""
+    record = _json(step, name)
+    if method != "exact":
+        del record["events"], record["censored"]
+        record["approximate_at_risk"] = record.pop("at_risk")
+    return record
 
 
 def _json(step: Step, name: str) -> dict[str, Any]:
@@ -143,15 +160,18 @@ def _group_json(group: _Group, at_risk: Sequence[int | None], method: str) -> di
     )
 
 
-def _median_table(heading: str, groups: Sequence[_Group], method: str) -> Table:
+def _median_table(heading: str, groups: Sequence[_Group], method: str, grid_end: float) -> Table:
+    def text(time: float | None) -> str:
+        return _time_text(time) + (f" by {plain(grid_end)}" if time is None and method != "exact" else "")
+
     rows = []
     for group in groups:
         curve, events = group.curves[0], count_cell(group.fields["events"])
         events = text_cell(f"at least {events.text}") if group.fields["hides_events"] else events
-        medians = [_HIDDEN if isinstance(time, str) else Cell(time, _time_text(time)) for time in curve.medians]
+        medians = [_HIDDEN if isinstance(time, str) else Cell(time, text(time)) for time in curve.medians]
         if method == "bounds":
             medians[1:] = (
-                text_cell(NOT_REACHED if low is None else f"{plain(low)} to {_time_text(high)}")
+                text_cell(text(low) if low is None else f"{plain(low)} to {text(high)}")
                 for low, high in curve.extras.values()
             )
         rows.append((text_cell(group.label), count_cell(group.fields["rows"]), events, *medians))
@@ -182,7 +202,7 @@ def _step_table(
         return [_HIDDEN if each is None and is_guarded else Cell(each, fixed(each, digits)) for each, digits in values]
 
     def ranges(name: str) -> list[Cell]:
-        pairs = [(getattr(step, name), curve.decimals) for _, curve, step in every]
+        pairs = [(getattr(step, name), curve.decimals + 1) for _, curve, step in every]
         return [text_cell(" to ".join(fixed(x, digits) for x in pair)) if pair else BLANK for pair, digits in pairs]
 
     def counts(name: str) -> list[Cell]:
@@ -273,7 +293,7 @@ def _facts(result: Result, query: Descriptive, test: dict[str, Any] | None) -> I
         yield "Log-rank test", "undefined, because no two groups are at risk of the same event"
 
 
-def _resolution(result: Result, method: str, gaps: Sequence[float]) -> str:
+def _resolution(result: Result, method: str, gaps: Sequence[float], grid_end: float) -> str:
     text = "no time needed rounding"
     if gaps:
         text = (
@@ -285,7 +305,7 @@ def _resolution(result: Result, method: str, gaps: Sequence[float]) -> str:
     return (
         f"{text}. Events and censorings are each merged{where} into steps of at least {result['rows_per_step']} rows. "
         "A value that the steps don't determine is withheld (*). Numbers at risk are approximate. "
-        f"{REMEDY}"
+        f"Events after the grid's end at {plain(grid_end)} are in no curve or test. {REMEDY}"
     )
 
 
@@ -306,11 +326,15 @@ def _group_warnings(groups: Sequence[_Group], result: Result, query: Descriptive
 
 
 def _grid_warnings(result: Result, grid: tuple[float, ...], end: float) -> Iterator[str]:
-    if any(group.get("events_beyond_grid") for group in result["groups"]):
+    has_events = any(group.get("events_beyond_grid") for group in result["groups"])
+    # Sites that merge their own rows can move the last step before the grid's end.
+    has_rows = end == grid[-1] or any(each[-1] for group in result["groups"] for each in group.get("latest", ()))
+    if result.get("method") != "exact" and (has_events or has_rows):
+        subject = "Some events are after" if has_events else "Some rows were still at risk at"
         time = result["time"]
         extend = option("--time-grid", (f"`{time}`" if "=" in time else time) + "=FROM:TO:STEP")
         yield (
-            f"Some events are after the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
+            f"{subject} the grid's end at {plain(grid[-1])}, where the curves and the test stop. "
             f"Extend it with `lepton study amend {extend}`."
         )
     if result.get("is_rounded") and bisect_right(grid, end) < COARSE_GRID_POINTS:

@@ -34,6 +34,25 @@ class GuardedCurve(Curve):
         return Step(time, rows, value=low if later and low == high else None, bounds=(low, high), ci_widened=widened)
 
 
+def outwards(step: Step, decimals: int) -> Step:
+    """Widen a step's ranges by what rounding to these decimals can have taken from them."""
+
+    def widened(pair: tuple[float, float] | None) -> tuple[float, float] | None:
+        half = 0.5 / 10**decimals
+        return pair and (max(round(pair[0] - half, decimals + 1), 0.0), min(round(pair[1] + half, decimals + 1), 1.0))
+
+    return replace(step, bounds=widened(step.bounds), ci_widened=widened(step.ci_widened)) if step.bounds else step
+
+
+def events_beyond_grid(group: dict[str, Any], method: str | None) -> int | None:
+    """None where the owners' 0 can stand for a few hidden events."""
+    if method == "intervals":
+        are_placed = sum(step["events"] for step in group["steps"]) == group["events"]
+    else:
+        are_placed = "latest" in group and not group["latest"][0][-1]
+    return group["events_beyond_grid"] or (0 if are_placed and not group["hides_events"] else None)
+
+
 def interval_curve(group: dict[str, Any]) -> Curve:
     """The curve that the owners computed from the pooled counts, at the ends of its intervals."""
     steps, rows = [], group["rows"]

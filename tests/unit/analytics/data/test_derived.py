@@ -96,6 +96,18 @@ def test_boundary_knots_come_from_the_plan_and_are_printed():
     explicit = fit("y ~ ns(age, knots = c(45, 60), Boundary.knots = c(30, 80))")
     assert [term["estimate"] for term in report.json["terms"]] == [term["estimate"] for term in explicit.json["terms"]]
     assert dict(report.facts)["Boundary knots"] == "30 and 80 in ns(age, knots = c(45, 60))"
+    (warning,) = report.json["warnings"]
+    assert "is another model" in warning
+    assert "Boundary.knots = c(30, 80)" in warning
+    age = TRIAL.columns["age"].model_copy(update={"boundary_knots": (30.0, 80.0)})
+    planned = TRIAL.model_copy(update={"columns": TRIAL.columns | {"age": age}})
+    assert explicit.warnings == fit("y ~ ns(age, knots = c(45, 60))", plan=planned).warnings == ()
+
+
+def test_an_amendment_lists_every_added_point_but_only_counts_many_removed_ones():
+    old, new = (amend(TRIAL, time_grids=[f"days={grid}"]) for grid in ("1:500:1", "100,200.5"))
+
+    assert dict(changes(old, new))["survival times of days"] == "adds '200.5'; removes 499 points from 1 to 500"
 
 
 def test_a_local_file_has_the_boundary_knots_of_r_and_can_derive_columns(tmp_path):

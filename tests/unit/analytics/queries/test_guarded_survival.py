@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from scipy.stats import CensoredData, ecdf
 
-from node.analytics.errors import Blocked
+from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
@@ -35,7 +35,7 @@ def assert_true_to_the_rows(report, time, event):
     group = report.json["groups"][0]
     for step in (*report.json["at"], *group["steps"]):
         value = float(exact.evaluate(step["time"]))
-        assert step.get("survival_min", 0) - 0.0051 <= value <= step.get("survival_max", 1) + 0.0051, step
+        assert step.get("survival_min", 0) - 1e-9 <= value <= step.get("survival_max", 1) + 1e-9, step
         assert step["survival"] is None or step["survival"] == pytest.approx(value, abs=0.0051), step
     if group["median"] is not None:
         assert exact.evaluate(group["median"]) <= 0.5 + 1e-9 <= exact.evaluate(group["median"] - 1) + 2e-9
@@ -70,7 +70,7 @@ def test_rounding_to_the_grid_makes_no_probability_or_range_wrong(version, sites
 
         for each in report.json["groups"][0]["steps"]:
             value = exact.evaluate(each["time"])
-            assert each.get("survival_min", 0) - 0.0051 <= value <= each.get("survival_max", 1) + 0.0051, each
+            assert each.get("survival_min", 0) - 1e-9 <= value <= each.get("survival_max", 1) + 1e-9, each
             assert each["survival"] is None or each["survival"] == pytest.approx(value, abs=0.0051), each
         assert render(report, "svg")
 
@@ -135,3 +135,41 @@ def test_events_beyond_the_grid_are_named():
 
     assert report.json["groups"][0]["steps"][-1]["survival"] == round(11 / 21, 2)
     assert any("--time-grid time=" in warning for warning in report.warnings)
+
+
+@MERGING
+def test_a_curve_that_stops_at_the_end_of_the_grid_says_so_although_later_events_are_hidden(version, sites):
+    time, event = np.tile([*[10] * 6, *[500] * 10], 3), np.tile([*[True] * 6, *[False] * 10], 3)
+    event[-1] = True
+
+    report = km(time, event, version=version, sites=sites)
+
+    assert any("still at risk at the grid's end at 199" in warning for warning in report.warnings)
+    assert report.json["groups"][0]["events_beyond_grid"] is None
+    assert as_text(report).count("not reached") == as_text(report).count("not reached by 199") > 0
+
+
+@pytest.mark.parametrize("sites", [1, 3])
+def test_a_curve_within_the_grid_has_no_events_beyond_it(sites):
+    report = km(*rows_of([10, 20], [20, 0], [0, 20]), sites=sites)
+
+    assert report.json["groups"][0]["events_beyond_grid"] == 0
+    assert not any("grid's end" in warning for warning in report.warnings)
+
+
+@pytest.mark.parametrize("sites", [1, 3])
+def test_stated_times_have_no_counts_that_look_exact(sites):
+    (record,) = km(at=(40.0,), sites=sites).json["at"]
+
+    assert record.keys() & {"at_risk", "events", "censored", "approximate_at_risk"} == {"approximate_at_risk"}
+
+
+@pytest.mark.parametrize("disclosure", ["guarded", "exact"])
+def test_an_event_with_three_levels_names_competing_risks_where_they_are_available(disclosure):
+    analysis, frames = study(levels=("0", "1", "2"))
+    analysis = replace(analysis, plan=analysis.plan.model_copy(update={"disclosure": disclosure}))
+
+    with pytest.raises(AnalyticsError, match="--event-level: 0, 1, 2") as error:
+        run_locally(analysis, frames)
+
+    assert ("--competing" in str(error.value)) == (disclosure == "exact")
