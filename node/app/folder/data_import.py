@@ -118,7 +118,8 @@ def _add_to_vault(
     say(f"Encrypted {local} into your vault as {name}. When it is no longer needed: lepton data remove {name}")
     try:
         yield Readable(data_set=version.data)
-    except DaemonRefused:
+    except DaemonRefused as error:
+        error.args = (str(error).replace(f"{name}{local.suffix.lower()}", local.name),)
         vault.remove(version)
         record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
         say(f"Removed {name} from your vault.")

@@ -132,6 +132,11 @@ def test_of_data_that_the_daemon_refuses_nothing_stays(member, data):
     assert member.kept == ([], [])
 
 
+def test_a_refusal_names_the_file_that_the_user_gave(member):
+    with pytest.raises(DaemonRefused, match=r"^rows\.csv, column age"), member.readable("rows.csv") as found:
+        raise DaemonRefused(f"{found.data_set.removeprefix('member/')}.csv, column age is ambiguous")
+
+
 @pytest.mark.parametrize("content", [b"1\n2\n", b"\xff\x00", ROWS.encode(), b""])
 def test_a_program_gets_the_same_bytes_and_suffixes_whatever_the_format(member, content):
     for name in ("a.npz", "a.txt", "a.csv", "a.CSV", "a.parquet", "a", "a.nii.gz", "a.v2.tsv", ".a.csv"):
