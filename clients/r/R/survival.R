@@ -4,6 +4,7 @@
 step_frame <- function(steps, method) {
   known <- c(
     strata = "group", state = "cause", time = "time", n.risk = "at_risk", n.event = "events", n.censor = "censored",
+    approx.n.risk = "approximate_at_risk",
     estimate = "survival", estimate = "incidence", std.error = "std_error", conf.low = "ci_low", conf.high = "ci_high"
   )
   present <- unique(unlist(lapply(steps, names)))
