@@ -22,7 +22,7 @@ from node.analytics.spec.conditions import (
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.guarded import Shape, shape_of
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
-from node.analytics.spec.expressions.values import Array, Value, logical, number
+from node.analytics.spec.expressions.values import Array, Value, date, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, unknown, unknown_column
@@ -206,10 +206,9 @@ class Plan(Strict):
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
     """If two differ by fewer than k of a site's rows, that site trims the later one, or vetoes it."""
 
-    @property
-    def level_rows_min(self) -> int:
-        """The rows that a site must have of a level for Lepton to add it to the plan, which is public."""
-        return self.k if self.disclosure == "guarded" else 1
+    def may_add_level(self, level: str, rows: int) -> bool:
+        """Whether a site's value may enter the public plan unconfirmed. A short one, such as IV, is no name or id."""
+        return rows >= self.k or (self.disclosure == "exact" and len(level) <= 2)
 
     @property
     def open_columns(self) -> tuple[str, ...]:
@@ -276,7 +275,7 @@ class Plan(Strict):
                 for column in cohort.complete:
                     self.column(column)
                 for text in cohort.where:
-                    self.check_condition(text)
+                    self.check_condition(text, is_guarded=self.disclosure == "guarded")
                     if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
                         raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
             except AnalyticsError as error:
@@ -309,14 +308,19 @@ class Plan(Strict):
         column = self.columns.get(name)
         return isinstance(column, NumericColumn) and column.date
 
-    def check_condition(self, text: str) -> None:
+    def check_condition(self, text: str, *, is_guarded: bool) -> None:
         """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
         for name in condition.columns:
             reject_identifier(self.columns, name)
+        if self.is_date(condition.column) and condition.other is None and not is_guarded:
+            for value in condition.values:
+                date(value)
+            return
         if self.is_date(condition.column) != self.is_date(condition.other or ""):
             raise AnalyticsError(
-                "a condition can compare a date only with another date column: derive a column such as "
+                "a condition can compare a date only with another date column, or in an exact study with a date such "
+                "as 2020-01-01. Otherwise derive a column such as "
                 "late = 'entry >= \"2020-01-01\"', and write late == TRUE"
             )
         if isinstance(self.column(condition.column), NumericColumn):
@@ -329,7 +333,9 @@ class Plan(Strict):
             elif wrong := [value for value in condition.values if as_number(value) is None]:
                 raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
         elif condition.operator in ORDERINGS:
-            raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
+            levels = self.categorical(condition.column).levels
+            if is_guarded or not level_numbers(levels) or as_number(condition.values[0]) is None:
+                raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
         else:
             for value in condition.values:
                 self.level(condition.column, value)

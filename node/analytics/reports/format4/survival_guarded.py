@@ -34,6 +34,25 @@ class GuardedCurve(Curve):
         return Step(time, rows, value=low if later and low == high else None, bounds=(low, high), ci_widened=widened)
 
 
+def outwards(step: Step, decimals: int) -> Step:
+    """Widen a step's ranges by what rounding to these decimals can have taken from them."""
+
+    def widened(pair: tuple[float, float] | None) -> tuple[float, float] | None:
+        half = 0.5 / 10**decimals
+        return pair and (max(round(pair[0] - half, decimals + 1), 0.0), min(round(pair[1] + half, decimals + 1), 1.0))
+
+    return replace(step, bounds=widened(step.bounds), ci_widened=widened(step.ci_widened)) if step.bounds else step
+
+
+def events_beyond_grid(group: dict[str, Any], method: str | None) -> int | None:
+    """None where the owners' 0 can stand for a few hidden events."""
+    if method == "intervals":
+        are_placed = sum(step["events"] for step in group["steps"]) == group["events"]
+    else:
+        are_placed = "latest" in group and not group["latest"][0][-1]
+    return group["events_beyond_grid"] or (0 if are_placed and not group["hides_events"] else None)
+
+
 def interval_curve(group: dict[str, Any]) -> Curve:
     """The curve that the owners computed from the pooled counts, at the ends of its intervals."""
     steps, rows = [], group["rows"]
@@ -41,7 +60,8 @@ def interval_curve(group: dict[str, Any]) -> Curve:
         rows -= step["events"] + step["censored"]
         value, *spread = (step.get(name) for name in ("survival", "std_error", "ci_low", "ci_high"))
         known = Step(step["time"], rows if step["time"] else group["rows"], step["events"], step["censored"], value)
-        bounds = None if value is None else (value, value)
+        low, high = step.get("bounds", (value, value))
+        bounds = None if low is None else (low, high)
         steps.append(replace(known, std_error=spread[0], ci_low=spread[1], ci_high=spread[2], bounds=bounds))
     return GuardedCurve(tuple(steps), tuple(group["medians"]), decimals=min(group["decimals"], 9))
 
@@ -84,6 +104,9 @@ def _cumulative_limits(group: dict[str, Any], result: Result, counts: Counts) ->
         least, most = np.maximum(counts.cumsum(1) - slack, 0), np.minimum(counts.cumsum(1) + slack, totals)
     else:
         least, most = _around_medians(counts, np.array(totals))
+    if result["is_rounded"]:
+        # A censoring may belong on either side of the events in the gap that it was rounded across.
+        least[1], most[1] = np.append(0, least[1, :-1]), np.append(most[1, 1:], most[1, -1])
     if group["hides_events"]:
         hidden = sites * (result["rows_per_step"] - 1)
         most[0], least[1] = np.minimum(most[0] + hidden, group["rows"]), np.maximum(least[1] - hidden, 0)

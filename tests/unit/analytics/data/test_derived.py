@@ -2,6 +2,7 @@
 
 import datetime
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -16,6 +17,7 @@ from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError, Blocked
+from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import procedure_for
 from node.analytics.reports.build import build_report
 from node.analytics.spec.descriptive import Count, Table1
@@ -94,6 +96,18 @@ def test_boundary_knots_come_from_the_plan_and_are_printed():
     explicit = fit("y ~ ns(age, knots = c(45, 60), Boundary.knots = c(30, 80))")
     assert [term["estimate"] for term in report.json["terms"]] == [term["estimate"] for term in explicit.json["terms"]]
     assert dict(report.facts)["Boundary knots"] == "30 and 80 in ns(age, knots = c(45, 60))"
+    (warning,) = report.json["warnings"]
+    assert "is another model" in warning
+    assert "Boundary.knots = c(30, 80)" in warning
+    age = TRIAL.columns["age"].model_copy(update={"boundary_knots": (30.0, 80.0)})
+    planned = TRIAL.model_copy(update={"columns": TRIAL.columns | {"age": age}})
+    assert explicit.warnings == fit("y ~ ns(age, knots = c(45, 60))", plan=planned).warnings == ()
+
+
+def test_an_amendment_lists_every_added_point_but_only_counts_many_removed_ones():
+    old, new = (amend(TRIAL, time_grids=[f"days={grid}"]) for grid in ("1:500:1", "100,200.5"))
+
+    assert dict(changes(old, new))["survival times of days"] == "adds '200.5'; removes 499 points from 1 to 500"
 
 
 def test_a_local_file_has_the_boundary_knots_of_r_and_can_derive_columns(tmp_path):
@@ -188,6 +202,7 @@ def test_invalid_formula_has_a_remedy(formula, remedy):
             "x * b",
         ),
         *("x / (y - 7.001)", "x / (y + -7)", "x * log(y)^-1", "x^4", "(x * y)^2", "x / gap", "square^2"),
+        *("sqrt(gap^2) + gap", "(gap^2)^1e-9", "x * log(gap^2 + 1e-300)"),
     ],
 )
 def test_owners_reject_a_guarded_plan_with_a_number_that_could_single_out_a_row(text):
@@ -242,11 +257,32 @@ def test_a_few_undefined_values_stop_only_a_guarded_approval():
     assert f"new: {text} is NA in data row 12 with no missing input" in derived(text).notes
 
 
+@pytest.mark.parametrize(
+    ("text", "omit", "warns"),
+    [("g == 'a' | x == 31", (), True), ("g == 'a' | x == 31", ("new",), False), ("g == 'a' | x > 30", (), False)],
+)
+def test_a_guarded_approval_warns_about_a_derived_group_that_is_nearly_another(text, omit, warns):
+    plan, columns = plan_of({"x": NUMBER, "g": levels(*"abc")}), {"x": range(60), "g": "abc" * 20}
+
+    notes = derived(text, Choices(omit=omit), plan, columns).notes
+
+    assert any("a group of new and one of g differ by fewer than 5" in note for note in notes) == warns
+
+
+def test_an_infinite_value_in_a_formula_blocks_the_query_without_naming_the_site():
+    query, site = glm_query("x ~ I(1/y)", EXACT), open_site(table(R["edges"]), EXACT)
+    analysis, frames = Analysis(EXACT, query, ("a",)), [site.select(query).frame]
+
+    outcome = run_federated(analysis, frames).outcome
+
+    assert (outcome.rule, "I(1/y) must be finite" in outcome.message) == ("invalid-values", True)
+    with pytest.raises(Blocked, match="infinite in some rows"):
+        run_locally(replace(analysis, is_protected=False), frames, rules=False)
+
+
 def test_division_by_zero_is_an_error_until_the_zero_is_missing():
     with pytest.raises(AnalyticsError, match=r"x/y is infinite in data row 7,"):
         derived("x/y")
-    with pytest.raises(Blocked, match="infinite"):
-        fit("y ~ I(1/status)")
 
     assert derived("x/y", Choices(missing={"y": ("0",)})).frame.present("new").sum() == 6
 

@@ -17,10 +17,12 @@ from node.analytics.queries.registry import procedure_for
 from node.analytics.queries.validate import frame_of
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import FORMATS, render
-from node.analytics.spec.descriptive import Count, Crosstab, Histogram
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.formula.models import glm_query, with_options
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
+from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts.studies.store import is_exact
@@ -87,10 +89,25 @@ def test_a_policy_on_contributors_applies_and_keeps_empty_sites_anonymous():
     assert three.outcome.rule == Rule.CONTRIBUTORS
 
 
+@pytest.mark.parametrize(
+    "query",
+    [
+        Table1(variables=("bp",), by="old"),
+        Crosstab(row="sex", column="old"),
+        Histogram(column="age", by="old"),
+        KaplanMeier(time="age", event="sex", event_level="M", by="old"),
+    ],
+)
+def test_a_policy_on_contributors_blocks_a_group_of_one_site(query):
+    run, _ = ask(query, amend(EXACT, derive=["old = age > 60"]), safeguards=Safeguards(sites_min=2))
+
+    assert "each group and cell" in run.outcome.message
+
+
 def test_a_condition_can_leave_out_a_site_unless_a_policy_forbids_results_by_site():
     queries = [Count(where=(text,)) for text in ("site != b", "site in [a, c]")]
 
-    assert [ask(query)[1].json["rows"] for query in queries] == [41, 41]
+    assert [(each.json["rows"], each.warnings) for _, each in map(ask, queries)] == [(41, ())] * 2
     assert "Ask without `site`" in EgressPolicy(contributors_min=2).query_violation(
         queries[0], has_uncounted_groups=False
     )
@@ -151,6 +168,7 @@ def test_a_histogram_keeps_its_bins_and_hides_the_small_ones():
     # The last bin has 4 rows, which the total would reveal if it alone were hidden.
     assert (report.json["cuts"], report.json["groups"][0]["counts"]) == ([30, 50, 58], [11, 20, None, None])
     assert [row[1].text for row in report.tables[0].rows] == ["11", "20", "*", "*"]
+    assert (render(report, "svg").count(b">*<"), render(report, "svg").count(b": hidden")) == (2, 2)
     assert all(render(report, kind) for kind in FORMATS)
 
 
@@ -214,6 +232,7 @@ def test_other_sites_fit_the_draft_despite_decimals_and_rare_levels():
     assert [plan.categorical(name).levels for name in added] == [("0", "1", "2", "3"), ("A", "B", "C", "D")]
     assert any("fewer than 5 rows here have 'C'" in note for note in draft.notes)
     assert fit_to_data(draft.plan, table(other))[0].categorical("arm").levels == ("A", "B", "C", "D")
+    assert fit_to_data(plan, table(other | {"arm": ["Jane Doe"]}))[0].columns["arm"] == plan.columns["arm"]
     assert amend(plan, levels=["arm=E"]).open_columns == ("stage", "arm")
     assert not amend(plan, disclosure="guarded").open_columns
 
@@ -223,3 +242,53 @@ def test_missing_codes_free_text_and_other_codings_do_not_become_levels(values):
     plan = parse_plan(EXACT.model_dump() | {"columns": {"stage": levels("1", "2", "3", open=True)}})
 
     assert not find_levels(table({"stage": values}), plan, NO_CHOICES, AUTO_DETECT)
+
+
+@pytest.mark.parametrize(("own", "other"), [(1, 2), (1, 0), (0, 1), (0, 2)])
+def test_a_column_with_one_value_stays_open(own, other):
+    plan, rows = draft_plan(table({"etype": [own] * 40}), disclosure="exact").plan, table({"etype": [other] * 9})
+
+    added = find_levels(rows, plan, NO_CHOICES, AUTO_DETECT).get("etype", ())
+    plan = with_added_levels(plan, [("etype", level) for level in added])
+
+    assert open_site(rows, plan).rows == 9
+    assert plan.categorical("etype").levels == tuple(map(str, sorted({own, other, 1})))
+
+
+VISITS = {"stage": [1, 2, 10, None] * 10, "entry": ["1977-12-31", "1978-01-01"] * 20, "n": range(1, 41)}
+VISITS |= {"years": [1.5, 2] * 20, "w": [0, 1, 2, 1, 1] * 8, "ill": [1, 1, 0, 0] * 10}
+VISITS_PLAN = parse_plan(
+    EXACT.model_dump()
+    | {
+        "columns": dict.fromkeys(VISITS, NUMERIC)
+        | {"stage": levels("10", "1", "2"), "entry": NUMERIC | {"date": True}, "ill": levels("0", "1")}
+    }
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "rows"),
+    [("stage >= 2", 20), ("stage < 1.5", 10), ("entry >= 1978-01-01", 20), ("entry == '1977-12-31'", 20)],
+)
+def test_a_condition_can_order_numeric_levels_and_compare_dates(text, rows):
+    assert ask(Count(where=(text,)), VISITS_PLAN, {"a": VISITS})[1].json["rows"] == rows
+    with pytest.raises(AnalyticsError, match=r"is categorical|derive a column"):
+        amend(amend(VISITS_PLAN, disclosure="guarded"), where=[text])
+
+
+@pytest.mark.parametrize("column", [NUMERIC, levels("0", "1", "2", "3")])
+def test_rows_of_weight_0_are_excluded(column):
+    plan = parse_plan(VISITS_PLAN.model_dump() | {"columns": VISITS_PLAN.columns | {"w": column}})
+
+    _, report = ask(with_options(glm_query("ill ~ n", plan, family="binomial"), plan, weights="w"), plan, {"a": VISITS})
+
+    assert (report.json["rows"], report.json["nobs"], report.json["events"]) == (32, 32, 16)
+    assert dict(report.facts)["Rows excluded"] == "8 (8 not meeting w != 0)"
+
+
+def test_formulas_need_no_amendment():
+    _, report = ask(glm_query("n ~ offset(log(years))", VISITS_PLAN, family="poisson"), VISITS_PLAN, {"a": VISITS})
+
+    assert report.json["terms"][0]["ratio"] == pytest.approx(sum(VISITS["n"]) / sum(VISITS["years"]))
+    with pytest.raises(AnalyticsError, match=r"factor\(years, levels = c\("):
+        glm_query("n ~ factor(years)", VISITS_PLAN)
