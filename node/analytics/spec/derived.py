@@ -22,7 +22,7 @@ def inferred_fields(columns: Mapping[str, Column], expression: str) -> dict[str,
     """The kind of a derived column, and its levels. Raises `AnalyticsError`."""
     value = type_of(columns, parse_expression(expression))
     if levels := value.categories:
-        return {"kind": "categorical", "levels": levels, "expression": expression}
+        return {"kind": "categorical", "levels": levels, "expression": expression, "r_class": value.r_class}
     return {"kind": "numeric", "expression": expression} | ({"date": True} if value.kind == "date" else {})
 
 

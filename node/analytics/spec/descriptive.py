@@ -6,7 +6,7 @@ from pydantic import Field, StrictBool
 
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.fields import Name
-from node.analytics.spec.formula.levels import declared_levels, level_numbers
+from node.analytics.spec.formula.levels import declared_levels, declared_numbers
 from node.analytics.spec.plan import COLUMNS_MAX, SITE, Plan
 
 CORRELATED_MAX = 100
@@ -78,4 +78,4 @@ class Histogram(BaseQuery):
 def is_number(plan: Plan, name: str) -> bool:
     """Whether R's `cor` takes a column: it is numeric, or its levels are numbers or logical values."""
     levels = declared_levels(plan, name)
-    return name != SITE and plan.is_variable(name) and (not levels or bool(level_numbers(levels)))
+    return name != SITE and plan.is_variable(name) and (not levels or bool(declared_numbers(plan, name)))

@@ -40,10 +40,11 @@ def in_r_order(levels: Iterable[str]) -> tuple[str, ...]:
     levels = list(levels)
     if all(as_number(level) is not None for level in levels):
         return tuple(sorted(levels, key=float))
-    return tuple(sorted(levels, key=_collation_key))
+    return tuple(sorted(levels, key=collation_key))
 
 
-def _collation_key(text: str) -> tuple[list[tuple[bool, str]], str, str]:
+def collation_key(text: str) -> tuple[list[tuple[bool, str]], str, str]:
+    """Sorts as R sorts text, with "10" before "2"."""
     decomposed = unicodedata.normalize("NFKD", text.casefold())
     letters = [(letter.isalnum(), letter) for letter in decomposed if not unicodedata.combining(letter)]
     return letters, decomposed, text.swapcase()

@@ -130,6 +130,8 @@ class CategoricalColumn(Strict):
     """Whether each owner's approval adds the other levels that it has. Only for exact studies."""
     expression: _Expression = ""
     """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
+    r_class: Literal["factor", "character"] | None = None
+    """Set from `expression` if that gives labels, which never count as numbers. Don't write it."""
     label: Name | None = None
     """The column's name in tables and figures."""
 
@@ -137,6 +139,8 @@ class CategoricalColumn(Strict):
     def _check(self) -> Self:
         if self.checkbox and len(self.levels) < 2:
             raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
+        if self.r_class and not self.expression:
+            raise ValueError("only a derived column has `r_class`: remove that line")
         if self.open and (self.checkbox or self.expression):
             raise ValueError("a checkbox or a derived column cannot be `open`: remove that line")
         if both := [level for level in self.levels if level in self.missing]:
@@ -158,12 +162,17 @@ def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
         raise AnalyticsError(f"{name!r} is an identifier, so only cluster() in a model can use it")
 
 
+def column_numbers(column: Column | None) -> tuple[float, ...]:
+    """The numbers that a column's levels stand for. Labels from `factor`, `cut` or quotes stand for none."""
+    return level_numbers(column.levels) if isinstance(column, CategoricalColumn) and not column.r_class else ()
+
+
 def column_value(column: Column, data: Array) -> Value:
     """A column as R reads it, given its numbers or the indices of its levels."""
     if isinstance(column, NumericColumn):
         return Value("date" if column.date else "number", data)
-    text = Value("text", data, column.levels)
-    if not (numbers := level_numbers(column.levels)):
+    text = Value("text", data, column.levels, is_factor=column.r_class == "factor")
+    if not (numbers := column_numbers(column)):
         return text
     data = text.translated(numbers)
     return logical(data, np.isnan(data)) if is_logical(column.levels) else number(data, numbers)
@@ -293,12 +302,14 @@ class Plan(Strict):
                 continue
             try:
                 node = parse_expression(column.expression)
-                _check_fit(column, node, type_of(known, node))
+                _check_fit(column, node, value := type_of(known, node))
                 if self.disclosure == "guarded" and isinstance(column, NumericColumn):
                     shapes[name] = shape_of(node, shapes.get)
             except AnalyticsError as error:
                 raise ValueError(f"columns.{name}: {error}") from error
-            known[name] = column
+            if isinstance(column, CategoricalColumn):
+                self.columns[name] = column.model_copy(update={"r_class": value.r_class})
+            known[name] = self.columns[name]
 
     def is_variable(self, name: str) -> bool:
         """Whether a query can describe the column."""
@@ -333,8 +344,8 @@ class Plan(Strict):
             elif wrong := [value for value in condition.values if as_number(value) is None]:
                 raise AnalyticsError(f"{wrong[0]!r} is not a number: write one comparison for each condition")
         elif condition.operator in ORDERINGS:
-            levels = self.categorical(condition.column).levels
-            if is_guarded or not level_numbers(levels) or as_number(condition.values[0]) is None:
+            numbers = column_numbers(self.columns[condition.column])
+            if is_guarded or not numbers or as_number(condition.values[0]) is None:
                 raise AnalyticsError(f"{condition.column!r} is categorical: list its levels with `in [...]`")
         else:
             for value in condition.values:

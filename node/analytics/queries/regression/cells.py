@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.design import base_values
-from node.analytics.spec.formula.levels import event_code, is_factor, level_numbers
+from node.analytics.spec.formula.levels import declared_numbers, event_code, is_factor
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Term, Variable, quote, term_label
@@ -226,7 +226,7 @@ def _is_number(analysis: Analysis, name: str) -> bool:
     if analysis.is_numeric(name):
         return True
     has_indicators = any(each.column == name and is_factor(analysis.plan, each) for each in _model(analysis).variables)
-    return not (name == SITE or has_indicators) and len(level_numbers(analysis.levels(name))) > 2
+    return not (name == SITE or has_indicators) and len(declared_numbers(analysis.plan, name)) > 2
 
 
 def _is_compared(analysis: Analysis, name: str) -> bool:

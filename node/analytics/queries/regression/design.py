@@ -12,8 +12,7 @@ from numpy.typing import NDArray
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.splines import natural_spline
-from node.analytics.spec.formula.levels import is_factor, is_logical, level_labels, level_numbers
-from node.analytics.spec.plan import SITE
+from node.analytics.spec.formula.levels import declared_numbers, is_factor, is_logical, level_labels, level_numbers
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Term, Variable, term_label
 from node.analytics.sums.frame import Frame
@@ -94,7 +93,8 @@ class Design:
     def _order_levels(self, variable: Variable, present: Mapping[str, Sequence[int]] | None) -> list[int]:
         declared = self._analysis.levels(variable.column)
         # R drops a factor's empty levels, but a logical column always has both.
-        keeps_all = present is None or (variable.transform in ("none", "expression") and is_logical(declared))
+        is_flag = is_logical(declared) and bool(declared_numbers(self._analysis.plan, variable.column))
+        keeps_all = present is None or (variable.transform in ("none", "expression") and is_flag)
         levels = range(len(declared)) if present is None or keeps_all else present[variable.column]
         return sorted(levels, key=lambda level: declared[level] != self._query.references.get(variable.column))
 
@@ -109,7 +109,7 @@ class Design:
                 choices.append([(variable.label, index, None)])
                 continue
             declared, levels = self._analysis.levels(variable.column), self.levels[variable]
-            labels = declared if variable.column == SITE else level_labels(declared)
+            labels = level_labels(declared) if declared_numbers(self._analysis.plan, variable.column) else declared
             # R omits the reference level if an earlier term contains the rest of this one.
             rest = set(term) - {variable}
             if not self._lacks_intercept and levels and (not rest or any(rest.issubset(each) for each in earlier)):

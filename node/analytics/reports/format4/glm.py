@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from node.analytics.reports.format1 import glm
+from node.analytics.reports.format1.regression import describe_event
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.format4.inputs import Analysis, Glm, Result
 from node.analytics.reports.format4.regression import describe_errors, extend_report, for_format1, is_robust, rank
@@ -21,6 +22,8 @@ def report(result: Result, analysis: Analysis) -> Report:
     plain = replace(analysis, query=query.model_copy(update={"robust": is_robust(result, query)}))
     base = glm.report(for_format1(result), plain)
     facts = dict(base.facts)
+    if analysis.plan.columns[query.outcome].r_class:
+        facts = {"Outcome": describe_event(analysis.plan, query)} | facts
     if "Standard errors" in facts:
         facts["Standard errors"] = f"{describe_errors(result, analysis)};{facts['Standard errors'].partition(';')[2]}"
     if query.family == "binomial" and result["events"] is None:

@@ -23,6 +23,7 @@ class Column(inputs.Column):
     boundary_knots: tuple[float, ...] = ()
     date: bool = False
     expression: str = ""
+    r_class: Literal["factor", "character"] | None = None
     label: str = ""
     unit: str = ""
 

@@ -56,9 +56,12 @@ def extend_report(report: Report, result: Result, analysis: Analysis, divergence
     df = int(result["df_residual"]) if isinstance(query, Glm) and query.family == "gaussian" else None
     style = Style(report.title, ratio, divergence, df)
     json = {"converged": bool(result["converged"]), "robust": is_robust(result, query), "vcov": None}
+    # Format 1 takes the labels of a derived factor for numbers.
+    labelled = [name for name, column in analysis.plan.columns.items() if column.r_class]
+    untrue = tuple(f"{name} has {what}" for name in labelled for what in ("numbers as levels", "only the values 1"))
     report = replace(
         report,
-        warnings=tuple(_warnings(report, result, style)),
+        warnings=tuple(each for each in _warnings(report, result, style) if not each.startswith(untrue)),
         json=report.json | json | {"nobs": int(result["nobs" if "nobs" in result else "rows"])},
     )
     if report.figure is not None and (forest := _whole_forest(report, result, style)):

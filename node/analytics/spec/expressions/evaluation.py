@@ -15,7 +15,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
-from node.analytics.spec.level_texts import in_r_order
+from node.analytics.spec.level_texts import collation_key
 from node.analytics.spec.names import listed
 
 LIST_MAX: Final = 256
@@ -154,6 +154,11 @@ class Evaluator:
         if name == "is.na":
             return logical(np.isnan(value.data))
         if name in ("as.numeric", "as.integer"):
+            if value.is_factor:
+                return number(value.data + 1, range(1, len(value.levels) + 1))
+            if value.kind == "text" and None not in (numbers := [*map(as_number, value.levels)]):
+                table = np.array(numbers, float).tolist()
+                value = number(value.translated(table), table)
             data = value.data if value.kind == "date" else _numeric(value, operand).data
             return number(np.trunc(data) if name == "as.integer" else data, value.codes)
         return _date(value, operand) if name == "as.Date" else value
@@ -214,7 +219,7 @@ class Evaluator:
         if "labels" in given:
             return self._labelled(codes, given["labels"], len(breaks) - 1)
         digits = min(max(int(self._scalar(given.get("dig.lab"), 3)), 1), 17)
-        return Value("text", codes, _intervals(breaks, digits, is_right=is_right, is_closed=is_closed))
+        return Value("text", codes, _intervals(breaks, digits, is_right=is_right, is_closed=is_closed), is_factor=True)
 
     def _factor(self, node: Node) -> Value:
         given = arguments(node, 'factor(x, levels = c(1, 2), labels = c("a", "b"))', 1, "x", "levels", "labels")
@@ -224,7 +229,7 @@ class Evaluator:
         value = self.value(given["x"])
         if "labels" in given or not value.categories:
             raise AnalyticsError(f"{node} needs its levels, since no site knows them all. Add levels = c(...).")
-        return value.as_text()
+        return replace(value.as_text(), is_factor=True)
 
     def _labelled(self, codes: Array, labels: Node, count: int) -> Value:
         """Equal labels merge their levels."""
@@ -233,7 +238,8 @@ class Evaluator:
             raise AnalyticsError(f"{labels} must have {count} entries, one for each group, and no NA.")
         texts = tuple(map(_label, entries))
         levels = tuple(dict.fromkeys(texts))
-        return Value("text", Value("text", codes).translated([levels.index(text) for text in texts]), levels)
+        data = Value("text", codes).translated([levels.index(text) for text in texts])
+        return Value("text", data, levels, is_factor=True)
 
 
 _FUNCTIONS: Final[dict[str, Callable[[Evaluator, Node], Value]]] = {
@@ -269,9 +275,9 @@ def _date(value: Value, node: Node) -> Value:
 def _compare(sign: str, left: Value, right: Value, node: Node) -> Value:
     if "date" in (left.kind, right.kind):
         left, right = _date(left, node), _date(right, node)
+    elif "text" in (left.kind, right.kind) and sign not in ("==", "!="):
+        raise AnalyticsError(f"{node} orders text. List the levels with %in% c(...), or compare numbers.")
     elif left.kind == right.kind == "text":
-        if sign not in ("==", "!="):
-            raise AnalyticsError(f"{node} orders text. List the levels with %in% c(...).")
         if not {*left.levels} & {*right.levels}:
             column, text = (left, right) if left.data.ndim else (right, left)
             raise AnalyticsError(f"In {node}, {text.levels[0]!r} is not a level. Choose from: {listed(column.levels)}.")
@@ -302,8 +308,10 @@ def _unified(values: Sequence[Value], node: Node) -> tuple[Value, list[Array]]:
     kinds = {value.kind for value in values if not value.is_na}
     if "date" in kinds:
         return Value("date", np.empty(0)), [_date(value, node).data for value in values]
+    if any(value.is_factor for value in values):
+        raise AnalyticsError(f"In {node}, R would replace a factor by its codes. Apply factor() or cut() last.")
     if kinds == {"text"}:
-        levels = in_r_order(dict.fromkeys(level for value in values for level in value.levels))
+        levels = tuple(sorted(dict.fromkeys(level for value in values for level in value.levels), key=collation_key))
         indices = {level: index for index, level in enumerate(levels)}
         data = [value.translated([indices[level] for level in value.levels]) for value in values]
         return Value("text", np.empty(0), levels), data

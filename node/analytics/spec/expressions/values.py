@@ -28,6 +28,12 @@ class Value:
     levels: tuple[str, ...] = ()
     codes: tuple[float, ...] | None = None
     """All that a number or a logical value can be, if that is a few whole numbers."""
+    is_factor: bool = False
+    """Whether a text is a factor, whose numbers are the positions of its levels."""
+
+    @property
+    def r_class(self) -> Literal["factor", "character"] | None:
+        return None if self.kind != "text" else "factor" if self.is_factor else "character"
 
     @property
     def is_na(self) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
-from node.analytics.spec.formula.levels import declared_levels, has_event, is_factor, level_numbers
+from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
 from node.analytics.spec.names import listed, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan
 from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, comparison, quote, term_label
@@ -80,7 +80,7 @@ def _check_variable(variable: Variable, plan: Plan) -> None:
             inline = f"List its values, as in factor({quote(name)}, levels = c(0, 0.5, 1))."
             remedy = inline if plan.disclosure == "exact" else _declare(name)
             raise AnalyticsError(f"{variable.label} needs levels, but the study declares {name} as numeric. {remedy}")
-    elif variable.transform not in ("none", "factor") and not level_numbers(declared_levels(plan, name)):
+    elif variable.transform not in ("none", "factor") and not declared_numbers(plan, name):
         raise AnalyticsError(f"{variable.label} needs numbers, but {name} is categorical. Write {quote(name)} alone.")
 
 
@@ -135,9 +135,7 @@ def _check_cox(query: Cox, plan: Plan) -> None:
 
 def _check_weights(query: Glm | Cox, plan: Plan) -> None:
     name, ipw = query.weights, query.ipw
-    if name is not None and not (
-        isinstance(plan.columns.get(name), NumericColumn) or level_numbers(declared_levels(plan, name))
-    ):
+    if name is not None and not (isinstance(plan.columns.get(name), NumericColumn) or declared_numbers(plan, name)):
         raise AnalyticsError(f"Weights are numbers, but {name} is categorical. Choose another column with --weights.")
     if ipw is None:
         return

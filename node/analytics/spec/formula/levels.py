@@ -2,7 +2,7 @@
 
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.level_texts import declared_spelling, is_logical, level_labels, level_numbers
-from node.analytics.spec.plan import SITE, CategoricalColumn, Plan, type_of
+from node.analytics.spec.plan import SITE, CategoricalColumn, Plan, column_numbers, type_of
 from node.analytics.spec.regression import Cox, Glm, Variable
 
 __all__ = ["declared_spelling", "is_logical", "level_labels", "level_numbers"]
@@ -14,6 +14,11 @@ def declared_levels(plan: Plan, name: str) -> tuple[str, ...]:
     return column.levels if isinstance(column, CategoricalColumn) else ()
 
 
+def declared_numbers(plan: Plan, name: str) -> tuple[float, ...]:
+    """The numbers that a categorical column's levels stand for, and nothing for any other name."""
+    return column_numbers(plan.columns.get(name))
+
+
 def is_factor(plan: Plan, variable: Variable) -> bool:
     """Whether a variable is coded by indicators. A column whose levels are numbers needs `factor()` for that."""
     if variable.transform == "expression":
@@ -21,7 +26,8 @@ def is_factor(plan: Plan, variable: Variable) -> bool:
     if variable.transform != "none":
         return variable.transform == "factor"
     levels = declared_levels(plan, variable.column)
-    return variable.column == SITE or (bool(levels) and (is_logical(levels) or not level_numbers(levels)))
+    is_number = bool(declared_numbers(plan, variable.column)) and not is_logical(levels)
+    return variable.column == SITE or (bool(levels) and not is_number)
 
 
 def has_event(plan: Plan, query: Glm | Cox) -> bool:

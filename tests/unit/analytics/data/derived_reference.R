@@ -55,6 +55,12 @@ fits <- unlist(lapply(names(formulas), function(family) lapply(formulas[[family]
   list(family = family, formula = text, rows = if (family == "cox") fit$n else nobs(fit), names = I(names(coef(fit))),
        estimates = I(unname(coef(fit))), errors = I(unname(sqrt(diag(vcov(fit))))))
 })), recursive = FALSE)
+factors <- c(s = "factor(status, levels = c(2, 0, 1))", ag = "cut(age, c(0, 40, 65, 99), labels = c('1', '2', '03'))",
+             t = "ifelse(arm == 'new', '2', '10')", e = "factor(status > 0, c(TRUE, FALSE), c(1, 0))")
+for (name in names(factors)) assign(name, eval(str2lang(factors[[name]]), rows))
+labelled <- sapply(c("y ~ s + ag", "y ~ t * age", "y ~ as.numeric(s) + as.numeric(t) + I(s == 1)", "e ~ t"), function(text)
+  as.list(coef(glm(as.formula(text), if (text == "e ~ t") binomial else gaussian, rows, epsilon = 1e-14))))
 local <- lm(y ~ ns(age, knots = c(45, 60)), rows)
-write_json(list(edges = edges, values = values, rows = rows, fits = fits, local = as.list(coef(local))),
+write_json(list(edges = edges, values = values, rows = rows, fits = fits, local = as.list(coef(local)),
+                factors = as.list(factors), labelled = labelled),
            "derived_reference.json", dataframe = "columns", auto_unbox = TRUE, digits = NA, na = "null")

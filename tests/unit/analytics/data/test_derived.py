@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import procedure_for
+from node.analytics.queries.regression.design import Design
 from node.analytics.reports.build import build_report
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.expressions.syntax import parse_expression
@@ -88,6 +90,36 @@ def test_formulas_have_the_rows_names_and_estimates_of_r(case):
     np.testing.assert_allclose(estimates, expected, rtol=0, atol=1e-6)
     np.testing.assert_allclose(np.array([term["std_error"] for term in terms], float), errors, rtol=1e-5)
     assert "`" not in report.json["formula"]
+
+
+FACTORS = [f"{name} = {text}" for name, text in R["factors"].items()]
+
+
+@pytest.mark.parametrize("formula", R["labelled"])
+@pytest.mark.parametrize("is_inline", [False, True])
+def test_labels_that_look_like_numbers_are_fitted_as_in_r(formula, is_inline):
+    expected, family = R["labelled"][formula], "binomial" if formula[0] == "e" else "gaussian"
+    text = re.sub(r"\b(s|ag|t|e)\b", lambda name: R["factors"][name[0]], formula) if is_inline else formula
+
+    report = fit(text, family, amend(TRIAL, derive=FACTORS))
+
+    assert [term["estimate"] for term in report.json["terms"]] == pytest.approx([*expected.values()], abs=1e-7)
+    assert is_inline or [term["name"] for term in report.json["terms"]] == [*expected]
+    assert report.warnings == ()
+
+
+def test_a_derived_factor_takes_a_reference_in_a_guarded_study():
+    plan = amend(TRIAL, disclosure="guarded", derive=FACTORS)
+
+    query = glm_query("y ~ s", decode_plan(encode_plan(plan)), references={"s": "1"})
+
+    assert Design(Analysis(plan, query, tuple("abc")), query).references == {"s": "1"}
+
+
+@pytest.mark.parametrize("term", ["I(s + 1)", "I(s < 2)", "I(t > 2)", "log(ag)", "I(s^2)", "ifelse(z > 1, s, NA)"])
+def test_labels_are_not_numbers(term):
+    with pytest.raises(AnalyticsError, match=r"text|categorical|its codes"):
+        glm_query(f"y ~ {term}", amend(TRIAL, derive=FACTORS))
 
 
 def test_boundary_knots_come_from_the_plan_and_are_printed():
