@@ -245,6 +245,15 @@ async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
         await bench.run()
         held_vault(m2).add(open_source(m2.folder.root / "own.csv"), "rows", **DESCRIPTION, now_ms=1)
         await bench.cluster.kill("m1")
+        (worker,) = m2.up.studies.data.workers.values()
+        stop = worker.client.stop
+
+        async def stop_slowly():
+            """The worker is still stopping when the study resumes."""
+            await asyncio.sleep(0.3)
+            await stop()
+
+        worker.client.stop = stop_slowly
 
         await member.data.exclude("rows", column="id", ids=[3])
 

@@ -63,7 +63,9 @@ class ConsentUpkeep(Capability):
             self.recheck()
             for id_ in self.gate.rows.deleted():
                 await self.evict(id_)
-                await self.gate.rows.release(id_)
+                # Meanwhile, a study may have resumed with another version.
+                if id_ in self.gate.rows.deleted():
+                    await self.gate.rows.release(id_)
             await self._request_block()
             await asyncio.sleep(POLL_S)
 

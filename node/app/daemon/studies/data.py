@@ -80,6 +80,7 @@ class StudyData:
         self.errors: dict[Digest, str] = {}
         """Why the last attempt to use a study's data failed."""
         self._history_locks = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
+        self._stopping = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
 
     def why_not(self, study: StudyView, values: int = 0) -> str | None:
         """Why this member's policy or the ledger forbids using the rows now. The reason may be published."""
@@ -219,9 +220,12 @@ class StudyData:
                 await self._stop(id_)
 
     async def evict(self, study: Digest) -> None:
-        """Stop a study's worker, even during a request."""
+        """Stop a study's worker, even during a request. No earlier stop releases the study's rows after this."""
         if study in self.workers:
             await self._stop(study)
+        elif study in self._stopping:
+            async with self._stopping[study]:
+                pass
 
     async def close(self) -> None:
         """Stop all workers."""
@@ -238,9 +242,11 @@ class StudyData:
         self.errors.pop(study.id, None)
 
     async def _stop(self, study: Digest) -> None:
-        await self.workers.pop(study).client.stop()
-        if study not in self.workers:
-            await self._rows.release(study)
+        worker = self.workers.pop(study)
+        async with self._stopping[study]:
+            await worker.client.stop()
+            if study not in self.workers:
+                await self._rows.release(study)
 
     async def _keep(self, table: Digest, history: History) -> None:
         """Finish the write even if cancelled: it must not overwrite that of the lock's next holder."""
