@@ -243,7 +243,9 @@ async def query_both_releases(network: MixedNetwork, expected: list[dict]) -> No
 async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> None:
     page = network.site.root / "upgraded.html"
     for query, result in zip(QUERIES, expected, strict=True):
-        assert await network.ask(PROPOSER, query, page) == up_to_dither(result)
+        upgraded = await network.ask(PROPOSER, query, page)
+        # Query version 2 adds keys.
+        assert {key: upgraded[key] for key in result} == up_to_dither(result)
         assert await network.verifies(LAGGARD, page)
     async with Member(network.site.folder(PROPOSER)) as member:
         ids = [Digest(bytes.fromhex(query["id"])) for query in await member.stats.list()]

@@ -58,7 +58,7 @@ READING = {
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
-    *("models.download", "programs.get", "uploads"),
+    *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),

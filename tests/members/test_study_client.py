@@ -111,7 +111,7 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
             await net.owner.studies.amend(data="other.csv")
 
         inexact = await net.analyst.stats.histogram("cholesterol")
-        (warning,) = [text for text in inexact.json["warnings"] if "run:" in text]
+        (warning,) = [text for text in inexact.json["warnings"] if "also excludes" in text]
         again = await net.owner.stats.result(inexact.id)
         assert again.json == inexact.json
         assert "also excludes rows without" in again._repr_html_()

@@ -20,6 +20,7 @@ TRAINING = {
         "ResultRequest",
         "ModelRequest",
         "ModelTailRequest",
+        "OptimizerRequest",
         "SharesRequest",
         "RevealRequest",
     )

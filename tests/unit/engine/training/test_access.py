@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from node.engine.training.files import file_digest
-from node.engine.training.requests import ModelRequest, ModelTailRequest
+from node.engine.training.requests import ModelRequest, ModelTailRequest, OptimizerRequest
 from node.ledger.contracts.training import (
     Aggregation,
     Approve,
@@ -62,6 +62,7 @@ async def test_training_requests(tmp_path):
             world.call(org, "approve-secure", ApproveSecure(Approve(world.id, NOTHING, 100), key))
         await asyncio.sleep(1)
         check("m0", "m1", ModelTailRequest(world.id, 0, file_digest(START), 1))
+        check("m0", "m1", OptimizerRequest(world.id, 0, NOTHING, 0))
         world.call("m0", "start", Start(world.id))
         world.call(left, "leave", Leave(world.id, ""))
         await asyncio.sleep(0)
@@ -75,9 +76,13 @@ async def test_training_requests(tmp_path):
         check("m0", "m1", ModelRequest(world.id, 0, model))
         check("m0", "m1", ModelRequest(world.id, 2, world.job.model))
         check("m0", "m1", ModelTailRequest(world.id, 2, world.job.model, 1))
+        check("m0", "m1", OptimizerRequest(world.id, 2, NOTHING, 0))
 
     assert served == {(tag, role) for tag, roles in TRAINING.items() for role in roles}
     # Only a start file exists before every remaining participant has approved.
     assert checked == {
-        (tag, role) for tag in TRAINING for role in ROLES if role != UNAPPROVED or tag.startswith("Model")
+        (tag, role)
+        for tag in TRAINING
+        for role in ROLES
+        if role != UNAPPROVED or tag.startswith(("Model", "Optimizer"))
     }
