@@ -63,8 +63,9 @@ def report(result: Result, analysis: Analysis) -> Report:
         stated = [(group, curve, [step for step in steps if step.at_risk]) for group, curve, steps in stated]
     every = [(group, curve, _listed(curve, method)) for group in groups for curve in group.curves]
     over_time = _step_table("Cumulative incidence" if query.competing else "Survival over time", heading, stated)
+    cut_at = grid[-1] if _outlasts_grid(result, grid, end) else None
     tables = (
-        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method, grid[-1]),
+        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method, cut_at),
         over_time,
         replace(_step_table("Steps", heading, every, with_counts=True), is_data=True),
     )
@@ -160,9 +161,9 @@ def _group_json(group: _Group, at_risk: Sequence[int | None], method: str) -> di
     )
 
 
-def _median_table(heading: str, groups: Sequence[_Group], method: str, grid_end: float) -> Table:
+def _median_table(heading: str, groups: Sequence[_Group], method: str, cut_at: float | None) -> Table:
     def text(time: float | None) -> str:
-        return _time_text(time) + (f" by {plain(grid_end)}" if time is None and method != "exact" else "")
+        return _time_text(time) + (f" by {plain(cut_at)}" if time is None and cut_at is not None else "")
 
     rows = []
     for group in groups:
@@ -325,11 +326,16 @@ def _group_warnings(groups: Sequence[_Group], result: Result, query: Descriptive
             yield f"{name} was followed until {_time_text(last)}, so it has no estimate at later times."
 
 
-def _grid_warnings(result: Result, grid: tuple[float, ...], end: float) -> Iterator[str]:
+def _outlasts_grid(result: Result, grid: tuple[float, ...], end: float) -> bool:
     has_events = any(group.get("events_beyond_grid") for group in result["groups"])
     # Sites that merge their own rows can move the last step before the grid's end.
     has_rows = end == grid[-1] or any(each[-1] for group in result["groups"] for each in group.get("latest", ()))
-    if result.get("method") != "exact" and (has_events or has_rows):
+    return result.get("method") != "exact" and (has_events or has_rows)
+
+
+def _grid_warnings(result: Result, grid: tuple[float, ...], end: float) -> Iterator[str]:
+    if _outlasts_grid(result, grid, end):
+        has_events = any(group.get("events_beyond_grid") for group in result["groups"])
         subject = "Some events are after" if has_events else "Some rows were still at risk at"
         time = result["time"]
         extend = option("--time-grid", (f"`{time}`" if "=" in time else time) + "=FROM:TO:STEP")

@@ -149,6 +149,13 @@ def test_a_curve_that_stops_at_the_end_of_the_grid_says_so_although_later_events
     assert as_text(report).count("not reached") == as_text(report).count("not reached by 199") > 0
 
 
+def test_a_median_does_not_name_a_grid_end_beyond_the_follow_up():
+    text = as_text(km(np.tile([*[10] * 6, *[50] * 10], 3), np.tile([*[True] * 6, *[False] * 10], 3), sites=3))
+
+    assert "not reached" in text
+    assert "not reached by" not in text
+
+
 @pytest.mark.parametrize("sites", [1, 3])
 def test_a_curve_within_the_grid_has_no_events_beyond_it(sites):
     report = km(*rows_of([10, 20], [20, 0], [0, 20]), sites=sites)
