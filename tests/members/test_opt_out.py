@@ -236,6 +236,24 @@ async def test_resuming_through_the_api_needs_two_approvers(tmp_path):
         assert (await bench.run())["result"]["rows"] == 56
 
 
+def delay_stop_until_review(data):
+    """End the worker's stop just after a resumption has decrypted its rows, unless that waits for the stop."""
+    (worker,) = data.workers.values()
+    stop, review, is_decrypted = worker.client.stop, data.review, asyncio.Event()
+
+    async def stop_late():
+        await stop()
+        await asyncio.wait([waiting := asyncio.ensure_future(is_decrypted.wait())], timeout=1)
+        waiting.cancel()
+
+    async def review_late(*arguments):
+        is_decrypted.set()
+        await asyncio.sleep(0.1)
+        return await review(*arguments)
+
+    worker.client.stop, data.review = stop_late, review_late
+
+
 async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
     async with study_cluster(2, analyst=False) as bench, owner(m2 := bench.cluster["m2"]) as member:
         (m2.folder.root / "own.csv").write_text(table())
@@ -245,15 +263,7 @@ async def test_a_study_pauses_while_the_ledger_is_stalled(tmp_path):
         await bench.run()
         held_vault(m2).add(open_source(m2.folder.root / "own.csv"), "rows", **DESCRIPTION, now_ms=1)
         await bench.cluster.kill("m1")
-        (worker,) = m2.up.studies.data.workers.values()
-        stop = worker.client.stop
-
-        async def stop_slowly():
-            """The worker is still stopping when the study resumes."""
-            await asyncio.sleep(0.3)
-            await stop()
-
-        worker.client.stop = stop_slowly
+        delay_stop_until_review(m2.up.studies.data)
 
         await member.data.exclude("rows", column="id", ids=[3])
 
