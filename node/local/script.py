@@ -25,7 +25,7 @@ def script_scenario(
     """Draft the script's job, and print the draft's notes. See `drafted_scenario` and `draft_script`."""
 
     def draft(out: Path, first: Path, _members: int) -> None:
-        drafted = draft_script(script, out, first, arguments, files=files, runs_unedited=True)
+        drafted = draft_script(script, out, first, arguments, files=files, runs_unedited=True, sites=data)
         print_line(plain_console(), "\n".join(drafted.notes))
 
     return drafted_scenario(script.stem, draft, data, count)

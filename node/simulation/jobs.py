@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from node.authoring.drafts.script import draft_script, portable_argument
+from node.authoring.drafts.script import draft_script
 from node.authoring.drafts.script_sources import script_sources
 from node.authoring.drafts.variables import variable_notes
 from node.authoring.files.job_forms import advice_for_unknown
@@ -140,20 +140,20 @@ def _check_options(request: Request) -> None:
 
 
 def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
-    arguments, script = list(request.arguments), request.job.resolve()
-    # Otherwise all sites would read the file that an argument names.
-    for path in {path.resolve() for _, path in request.data} - {first.path}:
-        arguments = [portable_argument(word, path, {}) for word in arguments]
+    script, sites = request.job.resolve(), [path for _, path in request.data]
     preload(SCRIPT, script_sources(script, ()), script.name)
     reserve_script_process("draft", script)
     console.announce("draft")
     has_metric = any(name.startswith("recipe.metric") for name in request.settings)
     try:
-        draft = draft_script(script, file, first.path, arguments, files=request.files, runs_unedited=not has_metric)
+        draft = draft_script(
+            script, file, first.path, request.arguments, files=request.files, runs_unedited=not has_metric, sites=sites
+        )
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    return [line for line in draft.notes if any(mark in line for mark in ("--file", "stay at each member", WARNING))]
+    marks = ("--file", "stay at each member", "stays as it is", WARNING)
+    return [line for line in draft.notes if any(mark in line for mark in marks)]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

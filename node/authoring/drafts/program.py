@@ -190,7 +190,7 @@ def _require_shareable(paths: Sequence[Path], out: Path, data: Path | None) -> N
 
 def _why_not_shared(path: Path, name: str) -> str:
     if not re.fullmatch(PATH_PATTERN, name):
-        return "use up to 8 levels of names made of letters, digits, '_', '-' and '.'"
+        return "use up to 8 levels of names made of letters, digits, '_', '-' and '.' that don't start with '.' or '-'"
     if is_code(name):
         return "it is code or package metadata, which belongs with your other modules, where participants review it"
     return "" if path.is_file() else "it is a broken link or a special file"

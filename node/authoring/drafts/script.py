@@ -42,6 +42,7 @@ _DIRECTIONS: Final = (
 )
 """Metrics whose direction is evident from their names, in order of preference."""
 _NAMES_SHOWN_MAX: Final = 4
+_PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,20 +80,25 @@ def draft_script(
     name: str = "",
     purpose: str = "",
     runs_unedited: bool = False,
+    sites: Sequence[Path] = (),
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
     This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
-    job without an evident metric selects no best model, instead of asking the user to name one.
+    job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
+    data paths as the user wrote them, if `data` is not the only one.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
     draft = DraftFiles.plan(out, files=[path for path in files if not has_code(path)], data=data, force=force)
-    script, data = script.resolve(), data.resolve()
+    script, sites, data = script.resolve(), sites or [data], data.resolve()
     code = opened_code(script, arguments, filter(has_code, files), data)
-    words = [portable_argument(word, data, {**code, **draft.extra}) for word in arguments]
+    words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
-        run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+        try:
+            run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+        except ScriptError as error:
+            raise ScriptError("\n".join([str(error), *doubts])) from error
         # An extra file from elsewhere appears next to the script, not where the script has read it.
         facts, known = run.facts, [data, *(path for path in draft.extra.values() if script.parent in path.parents)]
         known += code.values()
@@ -113,7 +119,7 @@ def draft_script(
         settings = [
             path.read_text(errors="replace") for path in draft.extra.values() if path.suffix in (".yaml", ".yml")
         ]
-        notes += tuple(variable_notes([*sources.values(), *settings, *words]))
+        notes += (*doubts, *variable_notes([*sources.values(), *settings, *words]))
         title = name or script.stem
         config = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
         lines = [
@@ -152,19 +158,39 @@ def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[
     return _Run(process.introduction, initial, dict(reply["metrics"]), loaded, opened)
 
 
-def portable_argument(word: str, data: Path, extra: Mapping[str, Path]) -> str:
-    """Replace a path to the data or to an extra file with one that works at every member."""
-    option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
-    # Hydra's overrides may quote a value.
-    quote = value[0] if equals and re.fullmatch(r"""(["']).+\1""", value) else ""
-    value = value.removeprefix(quote).removesuffix(quote)
-    if value and os.path.exists(value):
+def portable_arguments(
+    arguments: Sequence[str], data: Sequence[Path], extra: Mapping[str, Path]
+) -> tuple[list[str], list[str]]:
+    """Replace paths to the data or to extra files with ones that work at every member. Also returns notes.
+
+    A bare name, as in `--dataset digits`, may not be a path. It counts as one only if `data` spells it the same way.
+    """
+    places = [*extra.items(), *((DATA_PLACEHOLDER, path.resolve()) for path in data)]
+    words, notes = list(arguments), list[str]()
+    for at, word in enumerate(arguments):
+        option, equals, value = word.partition("=") if "=" in word and not os.path.exists(word) else ("", "", word)
+        # Hydra's overrides may quote a value.
+        quote = value[0] if equals and re.fullmatch(r"""(["']).+\1""", value) else ""
+        value = value.removeprefix(quote).removesuffix(quote)
+        if not value or not os.path.exists(value):
+            continue
         path = Path(value).resolve()
-        for place, source in (*extra.items(), (DATA_PLACEHOLDER, data)):
-            if path.is_relative_to(source):
-                slash = "/" if value.endswith("/") else ""
-                return f"{option}{equals}{quote}{Path(place, path.relative_to(source)).as_posix()}{slash}{quote}"
-    return word
+        if (found := next((pair for pair in places if path.is_relative_to(pair[1])), None)) is None:
+            continue
+        flag = arguments[at - 1] if at and not equals and re.fullmatch("-[^=]+", arguments[at - 1]) else ""
+        is_path = "/" in value or value in (".", "..") or (path.is_file() and "." in value)
+        if found[0] == DATA_PLACEHOLDER and not is_path and not _PATH_OPTION.search(option or flag):
+            shown = f"`{flag} {word}`" if flag else f"`{word}`"
+            if Path(value) not in data:
+                notes.append(f"The argument {shown} stays as it is. If it is your data's path, write ./{value} in it.")
+                continue
+            notes.append(
+                f"WARNING: in the argument {shown}, each member's data path replaces {value}. If it is a name and not "
+                f"a path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument."
+            )
+        place, slash = Path(found[0], path.relative_to(found[1])).as_posix(), "/" if value.endswith("/") else ""
+        words[at] = f"{option}{equals}{quote}{place}{slash}{quote}"
+    return words, notes
 
 
 def _recipe_lines(

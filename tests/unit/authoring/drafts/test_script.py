@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.drafts.script import _recipe_lines, draft_script, portable_argument
+from node.authoring.drafts.script import _recipe_lines, draft_script, portable_arguments
 from node.authoring.drafts.script_sources import opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
@@ -62,7 +62,26 @@ def test_only_imported_modules_are_published(tmp_path):
 def test_paths_in_arguments_work_at_every_member(word, expected, tmp_path, monkeypatch):
     monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "models/base/config.json": ""}))
 
-    assert portable_argument(word, Path("rows").resolve(), {"base": Path("models/base").resolve()}) == expected
+    assert portable_arguments([word], [Path("rows")], {"base": Path("models/base").resolve()})[0] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("given", "line", "expected", "note"),
+    [
+        ("rows", "--dataset rows", "--dataset {data}", "WARNING: in the argument `--dataset rows`"),
+        ("rows", "dataset=rows", "dataset={data}", "WARNING: in the argument `dataset=rows`"),
+        ("rows", "--data-dir rows data.root=rows --in ./rows", "--data-dir {data} data.root={data} --in {data}", ""),
+        ("rows.csv", "--table rows.csv", "--table {data}", ""),
+        ("HERE/rows", "--dataset rows --data-dir rows", "--dataset rows --data-dir {data}", "`--dataset rows` stays"),
+    ],
+)
+def test_a_bare_name_is_never_replaced_silently_and_can_be_kept(given, line, expected, note, tmp_path, monkeypatch):
+    monkeypatch.chdir(write(tmp_path / "here", {"rows/a.csv": "", "rows.csv": ""}))
+
+    words, notes = portable_arguments(line.split(), [Path(given.replace("HERE", str(Path.cwd())))], {})
+
+    assert words == expected.split()
+    assert [note in line for line in notes] == ([True] if note else [])
 
 
 @pytest.mark.parametrize(
@@ -79,6 +98,13 @@ def test_a_metric_is_chosen_only_if_its_direction_is_evident(names, expected):
     lines, _ = _recipe_lines(Introduction(100, 50, 1, True, None), dict.fromkeys(names, 1.0))
 
     assert tomllib.loads("\n".join(lines)).get("metric") == expected
+
+
+def test_a_hidden_file_is_refused_with_the_rule_that_it_breaks(tmp_path):
+    write(tmp_path, {"train.py": "", "rows": "", ".root": ""})
+
+    with pytest.raises(ExplainedError, match=r"don't start with '\.'"):
+        draft_script(tmp_path / "train.py", tmp_path / "job.toml", tmp_path / "rows", files=[tmp_path / ".root"])
 
 
 @pytest.mark.slow
