@@ -91,6 +91,7 @@ def simulate(
     from node.simulation import client
     from node.simulation.request import SimulationError
 
+    failure = None
     try:
         with redirect_stdout(sys.stderr if json else sys.stdout), warnings.catch_warnings(action="ignore"):
             result = client.simulate(
@@ -118,14 +119,18 @@ def simulate(
     except SimulationError as error:
         for hidden_output in getattr(error, "__notes__", ()):
             print(hidden_output, file=sys.stderr)
-        raise
+        if error.result is None:
+            raise
+        result, failure = error.result, error
     if json:
-        print_json(result.to_json())
+        print_json(result.to_json() | ({} if failure is None else {"error": str(failure)}))
     else:
         print_text(str(result) + ("" if out is None else f"\nWrote {out}"))
     with redirect_stdout(sys.stderr):
         for warning in result.warnings:
             print_text(f"warning: {warning}")
+    if failure is not None:
+        raise failure
 
 
 def _setting(text: str) -> tuple[str, Any]:

@@ -67,6 +67,8 @@ class Federation:
         self._state = State(b"")
         self.shares: dict[str, SiteShare] = {}
         self.rounds: list[RoundScores] = []
+        self.late_error: SimulationError | None = None
+        """A script's failure after the last round, which leaves the result valid."""
 
     @property
     def view(self) -> JobView:
@@ -121,9 +123,12 @@ class Federation:
         if all(scores.round != last for scores in self.rounds):
             on_round(self._score(last))
         if self._algorithm(job).has_finish:
-            for site in self._sites:
-                with blaming(site, "after the last round"):
-                    await algorithm_of(job, site.learner).finish(self._state, site.data.path)
+            try:
+                for site in self._sites:
+                    with blaming(site, "after the last round"):
+                        await algorithm_of(job, site.learner).finish(self._state, site.data.path)
+            except SimulationError as error:
+                self.late_error = error
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
 

@@ -27,7 +27,7 @@ def main() -> None:
     console.attach(console.HOST)
     request = pickle.loads((folder / REQUEST_FILE).read_bytes())  # noqa: S301 - written by the client
     try:
-        result: Simulation | SimulationError = _simulate(request)
+        result = _simulate(request)
     except EXPLAINED as error:
         result = SimulationError(str(error))
     (folder / RESULT_FILE).write_bytes(pickle.dumps(result))
@@ -49,7 +49,7 @@ def _end_with_client(folder: Path) -> None:
     os._exit(0)
 
 
-def _simulate(request: Request) -> Simulation:
+def _simulate(request: Request) -> Simulation | SimulationError:
     # Imported here, so that the process above holds no copy.
     with permanent_imports():
         from node.simulation.federation import Federation, with_start
@@ -90,9 +90,13 @@ def _simulate(request: Request) -> Simulation:
 
         baselines = train_baselines(job, data, federation.shares, trimmed, report.note)
     rounds, notes = tuple(federation.rounds), tuple(report.notes)
-    return Simulation(
+    result = Simulation(
         selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines, trimmed
     )
+    if federation.late_error is None:
+        return result
+    federation.late_error.result = result
+    return federation.late_error
 
 
 if __name__ == "__main__":

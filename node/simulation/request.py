@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.base.errors import ExplainedError
+from node.simulation.result import Simulation
 
 REQUEST_FILE: Final = "request.pickle"
 RESULT_FILE: Final = "result.pickle"
@@ -14,6 +15,9 @@ RESULT_FILE: Final = "result.pickle"
 
 class SimulationError(ExplainedError):
     """A simulation cannot start, or one of its sites failed."""
+
+    result: Simulation | None = None
+    """The result, if a script failed only after the last round. `out` has then been written."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -127,6 +127,20 @@ def test_a_breakpoint_stops_at_its_site_and_an_exception_has_its_traceback(write
     assert json.loads(ended.stdout)["error"].startswith("south failed in round 2: The script failed: ZeroDivisionError")
 
 
+def test_an_error_after_the_last_round_keeps_the_result_and_the_warnings(write_script, tmp_path):
+    (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", "pass") + "1 / 0")
+    (tmp_path / "north.pt").rename("north")
+    words = [word.replace("north.pt", "north") for word in command("--quiet", "--json", "--out", "model.pt")]
+
+    ended = subprocess.run([*words, "--region", "north"], capture_output=True, text=True)
+
+    result = json.loads(ended.stdout)
+    assert (ended.returncode, result["best"]["round"]) == (1, 3)
+    assert result["error"].startswith("north failed after the last round: The script failed: ZeroDivisionError")
+    assert "2.bias" in torch.load("model.pt")
+    assert "warning: in the argument `--region north`" in ended.stderr
+
+
 @pytest.mark.parametrize("ending", [signal.SIGINT, pytest.param(signal.SIGKILL, marks=pytest.mark.long)])
 def test_an_interrupt_leaves_no_process_and_no_file(write_script, tmp_path, ending):
     write_script('subprocess.Popen(["sleep", "600"]); print("asleep"); time.sleep(600)')
