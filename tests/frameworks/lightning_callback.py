@@ -281,6 +281,19 @@ def test_training_ends_with_the_global_model_whatever_a_callback_puts_in(callbac
     assert "the global model" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("stage", ["test", "validate"])
+def test_scoring_a_local_checkpoint_warns(stage, start_job, tmp_path, capsys):
+    start_job(fit(new_module()).states[:1] * 5, [1, 2, 3, 4])
+    module = new_module(test_step=lambda self, batch: None)
+    fit(module, pl.callbacks.ModelCheckpoint(tmp_path), lepton.LightningCallback(), enable_checkpointing=True)
+    module.trainer.save_checkpoint(tmp_path / "global.ckpt")
+
+    for path in (None, "best", tmp_path / "global.ckpt"):
+        getattr(module.trainer, stage)(module, DataLoader(VALIDATION, 16), ckpt_path=path)
+
+        assert (f"`trainer.{stage}` uses this member's own model" in capsys.readouterr().err) == (path == "best")
+
+
 @pytest.mark.parametrize("order", ["uninterrupted", "restarted", "ended early"])
 @pytest.mark.parametrize(("name", "data"), [("lightning.pytorch", TRAIN), ("pytorch_lightning", Stream())])
 def test_rounds_of_fixed_steps_continue_through_the_data(name, data, order, start_job):

@@ -58,6 +58,8 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         self._is_resumed = False
         self._origin = ScheduleSnapshot([])
         self._stepper: RoundStepper | None = None
+        self._final: dict[str, torch.Tensor] = {}
+        """The last global model, once training has ended."""
 
     def setup(self, trainer: Any, pl_module: Any, stage: str) -> None:
         if not in_job() or stage != "fit":
@@ -102,6 +104,15 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         if self._stepper is not None and not self._stepper.is_finished:
             raise self._stepper.stopped_early()
 
+    def on_test_start(self, trainer: Any, pl_module: Any) -> None:
+        if self._final and _differs(_trained(pl_module), self._final):
+            note(
+                f"warning: `trainer.{trainer.state.fn.value}` uses this member's own model, not the global one. "
+                "Checkpoints from `fit` are saved before averaging; for the global model, pass `ckpt_path=None`."
+            )
+
+    on_validation_start = on_predict_start = on_test_start
+
     def _after(self, original: Callable[[], None], action: Callable[[Any], None], trainer: Any) -> None:
         original()
         # A `Tuner` removes the callbacks for its trial runs.
@@ -119,12 +130,10 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             if _is_a(callback, "WeightAveraging") and getattr(callback, "_average_model", None) is not None:
                 callback._average_model.module.load_state_dict(module.state_dict())
                 note(f"{type(callback).__name__} has only a local average, so training ends with the global model.")
-        final = {name: value.to("cpu", copy=True) for name, value in _trained(module).items()}
+        final = self._final = {name: value.to("cpu", copy=True) for name, value in _trained(module).items()}
         original()
         tensors = _trained(module)
-        # Other names or shapes are a conversion, such as the end of pruning.
-        is_same = tensors.keys() == final.keys() and all(tensors[name].shape == final[name].shape for name in final)
-        if is_same and not all(_is_equal(tensors[name], value) for name, value in final.items()):
+        if _differs(tensors, final):
             for name, value in final.items():
                 tensors[name].copy_(value)
             note("Restored the global model, which an `on_train_end` hook changed. Change it after `fit` instead.")
@@ -243,6 +252,12 @@ def _trained(module: Any) -> dict[str, torch.Tensor]:
     tensors = [(name, value) for name, value in module.named_parameters() if value.requires_grad]
     tensors += [(name, value) for name, value in module.named_buffers() if value.is_floating_point()]
     return {name: value.detach() for name, value in tensors if value.layout == torch.strided}
+
+
+def _differs(tensors: dict[str, torch.Tensor], final: dict[str, torch.Tensor]) -> bool:
+    # Other names or shapes are a conversion, such as the end of pruning.
+    is_same = tensors.keys() == final.keys() and all(tensors[name].shape == final[name].shape for name in final)
+    return is_same and not all(_is_equal(tensors[name], value) for name, value in final.items())
 
 
 def _is_equal(value: torch.Tensor, other: torch.Tensor) -> bool:
