@@ -58,6 +58,8 @@ class ModelTensors:
         self._digests: dict[str, bytes] = {}
         self._base: Tensors = {}
         self._batches: dict[str, int] = {}
+        self.mean_speedup = 1.0
+        """The largest factor by which the correction for pooling has multiplied the change of a running mean."""
         self._masters = MasterWeights(nn.Module(), {})
 
     def describe(self) -> Layout:
@@ -189,6 +191,7 @@ class ModelTensors:
             if after > before and layer.momentum != 0:
                 remaining = before / after if layer.momentum is None else (1 - layer.momentum) ** (after - before)
                 means[name] = self._base[name] + (trained[name] - self._base[name]) / math.sqrt(1 - remaining)
+                self.mean_speedup = max(self.mean_speedup, 1 / math.sqrt(1 - remaining))
         return means
 
 

@@ -344,6 +344,17 @@ def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
     assert capsys.readouterr().err.count("warning: An optimizer trains `head.0.weight`") == 1
 
 
+@pytest.mark.parametrize(("batches", "warnings"), [(1, 1), (10, 0)])
+def test_short_rounds_with_batch_norm_get_one_warning(worker, capsys, batches, warnings):
+    model = nn.BatchNorm1d(2)
+    worker.job(floats(model), 1, 2, pools_statistics=True)
+
+    for _ in lepton.rounds(model, examples=5):
+        list(map(model, torch.randn(batches, 8, 2)))
+
+    assert capsys.readouterr().err.count("running mean moves 3.2 times as fast") == warnings
+
+
 def test_temporary_frozen_and_aliased_tensors_are_not_stray(worker):
     model, frozen = nn.Linear(2, 1), nn.Parameter(torch.ones(1), requires_grad=False)
     view = nn.Parameter(model.weight.data.view(-1))
