@@ -8,7 +8,7 @@ from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
 from node.analytics.spec.names import listed, unknown_column
-from node.analytics.spec.plan import SITE, NumericColumn, Plan
+from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, comparison, quote, term_label
 
 
@@ -129,6 +129,7 @@ def _check_cox(query: Cox, plan: Plan) -> None:
     if len({SITE, query.event, *query.strata}) < len(query.strata) + 2:
         raise AnalyticsError("The strata must differ from each other, from the event and from site.")
     for name in query.strata:
+        reject_identifier(plan.columns, name)
         if not declared_levels(plan, name):
             raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
 

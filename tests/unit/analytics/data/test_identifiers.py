@@ -8,7 +8,7 @@ from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.registry import procedure_for
 from node.analytics.spec.descriptive import Count, Histogram, Table1
-from node.analytics.spec.formula.models import glm_query, with_options
+from node.analytics.spec.formula.models import cox_query, glm_query, with_options
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.query import Analysis
 from node.tables import file_source
@@ -58,6 +58,7 @@ def test_ids_are_compared_as_text(tmp_path, ids):
         lambda: glm_query("id ~ x", PLAN),
         lambda: glm_query("x ~ id + cluster(id)", PLAN),
         lambda: glm_query("x ~ I(id > 5)", PLAN),
+        lambda: cox_query('Surv(x, arm == "b") ~ I(x > 1) + strata(id)', PLAN),
         lambda: with_options(glm_query("x ~ arm", PLAN), PLAN, weights="id"),
         lambda: with_options(glm_query("x ~ arm + cluster(id)", PLAN), PLAN, ipw="arm ~ id"),
     ],
