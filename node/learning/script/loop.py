@@ -84,6 +84,13 @@ def rounds(
     }
     tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
     strays = StrayParameters(model, local)
+    if (copy := strays.copy_in(evaluate)) is not None:
+        print(
+            f"lepton: warning: `evaluate` uses `{copy}`, a copy of the model that is not averaged. Its scores would "
+            "not be the global model's. Evaluate the model itself, or declare the copy with local=[...].",
+            file=sys.stderr,
+            flush=True,
+        )
     # Otherwise `torch.load` would reject a checkpoint that holds a `Round`.
     torch.serialization.add_safe_globals([int])
 

@@ -355,6 +355,21 @@ def test_short_rounds_with_batch_norm_get_one_warning(worker, capsys, batches, w
     assert capsys.readouterr().err.count("running mean moves 3.2 times as fast") == warnings
 
 
+@pytest.mark.parametrize(("scored", "is_local", "warns"), [(1, False, True), (1, True, False), (0, False, False)])
+def test_evaluating_a_copy_of_the_model_gets_a_warning(worker, capsys, scored, is_local, warns):
+    model = nn.Linear(1, 1)
+    averaged = torch.optim.swa_utils.AveragedModel(model)
+    chosen, teacher = (model, averaged)[scored], nn.Linear(1, 2)
+    worker.job(floats(model), 1)
+
+    def validate():
+        return {"loss": (chosen(torch.ones(1)) - teacher(torch.ones(1))).sum().item()}
+
+    list(lepton.rounds(model, examples=5, evaluate=lambda: validate(), local=[averaged] * is_local))
+
+    assert ("`evaluate` uses `chosen`, a copy of the model" in capsys.readouterr().err) == warns
+
+
 def test_temporary_frozen_and_aliased_tensors_are_not_stray(worker):
     model, frozen = nn.Linear(2, 1), nn.Parameter(torch.ones(1), requires_grad=False)
     view = nn.Parameter(model.weight.data.view(-1))
