@@ -1,7 +1,7 @@
 """Provides the states of a job's server optimizer: from disk, or from other participants.
 
 Each round's model file names the state after that round by its SHA-256, so members that agree on a model also agree on
-the state. A member stores the state before the model, and serves it to whoever may fetch the model.
+the state. A member stores the state before the model, and serves it to peers with access to that model.
 """
 
 import asyncio
