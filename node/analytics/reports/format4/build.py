@@ -11,6 +11,7 @@ from node.analytics.reports.format1.descriptive import count_or_hidden
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.format4.definitions import definitions, spline_warnings
 from node.analytics.reports.format4.inputs import Analysis, Result, Validate
+from node.analytics.reports.format4.private import envelope as privacy
 
 _ADDED: Final = ("exclusions", "has_empty_site", "empty_sites")
 """The keys of any kind that only some results have."""
@@ -29,9 +30,11 @@ REMEDY: Final = (
 def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]) -> Report:
     """The report of a query's result. Raises `AnalyticsError` if the result is malformed."""
     # Only some kinds need scipy, which is slow to import.
-    module = import_module(f"{__package__}.{analysis.query.kind}")
+    module = import_module(f"{__package__}{'.private' if analysis.is_private else ''}.{analysis.query.kind}")
     try:
         report: Report = module.report(result, _with_open_levels(result, analysis))
+        if analysis.is_private:
+            return _with_privacy(report, result, analysis)
         facts = (
             ("Rows used", f"{result['rows']:,}"),
             ("Rows excluded", _describe_excluded(result, analysis)),
@@ -57,6 +60,22 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
         warnings=warnings,
         json=json,
     )
+
+
+def _with_privacy(report: Report, result: Result, analysis: Analysis) -> Report:
+    private = privacy.privacy_json(result, analysis)
+    facts = (
+        ("Sites", ", ".join(result["sites"])),
+        ("Cohort", _describe_cohort(analysis)),
+        *_selection(analysis),
+        *report.facts,
+        *privacy.privacy_facts(private),
+        *_checkboxes(analysis),
+        *definitions(analysis),
+    )
+    warnings = (*report.warnings, *spline_warnings(analysis))
+    json = {key: result[key] for key in privacy.ENVELOPE} | report.json
+    return replace(report, facts=facts, warnings=warnings, json=json | {"private": private, "warnings": list(warnings)})
 
 
 def _with_open_levels(result: Result, analysis: Analysis) -> Analysis:

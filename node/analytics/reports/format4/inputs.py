@@ -26,12 +26,16 @@ class Column(inputs.Column):
     r_class: Literal["factor", "character"] | None = None
     label: str = ""
     unit: str = ""
+    range: tuple[float, float] | None = None
 
 
 class Plan(inputs.Plan):
     """A study's plan."""
 
-    disclosure: Literal["guarded", "exact"] = "guarded"
+    disclosure: Literal["guarded", "exact", "private"] = "guarded"
+    epsilon: float | None = None
+    delta: float = 1e-5
+    unit: str | None = None
     columns: dict[str, Column]  # type: ignore[assignment]
 
     def label(self, name: str, *, unit: bool = True) -> str:
@@ -48,6 +52,7 @@ class Descriptive(inputs.Descriptive):
     censor_level: str | None = None
     where: tuple[str, ...] = ()
     tests: bool = False
+    cost: int = 0
 
 
 class Variable(inputs.Variable):
@@ -81,6 +86,7 @@ class _Model(inputs._Regression):
     contrasts: tuple[str, ...] = ()
     anova: bool = False
     meta_analysis: bool = False
+    cost: int = 0
 
     @property
     def weighting_columns(self) -> tuple[str, ...]:
@@ -141,6 +147,11 @@ class Analysis(inputs.Analysis):
     def is_guarded(self) -> bool:
         """False in an exact study, and for a user's own file, whose k is 1."""
         return self.plan.disclosure == "guarded" and self.k > 1
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the result has privacy noise. A user's own file gets an exact plan."""
+        return self.plan.disclosure == "private"
 
 
 def read_analysis(plan: object, query: object, k: int | None = None) -> Analysis:
