@@ -9,7 +9,7 @@ from node.analytics.data.deriving import with_formula_columns
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
-from node.analytics.spec.exclusions import DROPPED, filters
+from node.analytics.spec.exclusions import DROPPED, Exclusion, filters
 from node.analytics.spec.expressions.values import date
 from node.analytics.spec.level_texts import level_numbers
 from node.analytics.spec.plan import SITE, Plan
@@ -37,6 +37,14 @@ def select_cohort(
     `site` is the index of its `name` in `Analysis.sites`. `kept` has the rows that the owner did not drop.
     """
     plan, frame = with_formula_columns(plan, query, frame)
+    mask, exclusions = filtered(plan, query, frame, kept, name)
+    return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
+
+
+def filtered(
+    plan: Plan, query: BaseQuery, frame: Frame, kept: NDArray[np.bool_] | None, name: str
+) -> tuple[NDArray[np.bool_], dict[Exclusion, int]]:
+    """The rows that pass the query's filters at the site of this name, and the number that each filter excludes."""
     mask = np.ones(frame.rows, np.bool_) if kept is None else kept
     exclusions = {DROPPED: int(np.count_nonzero(~mask))}
     for step in filters(plan, query):
@@ -47,7 +55,7 @@ def select_cohort(
         else:
             passes = _meets(plan, condition, frame)
         exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
-    return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
+    return mask, exclusions
 
 
 def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.bool_], site: int) -> Frame:

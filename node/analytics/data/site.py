@@ -17,6 +17,7 @@ from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
 from node.analytics.data.deriving import isolating_derived, similar_groups, with_formula_columns
+from node.analytics.data.private_rows import select_private
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
@@ -70,6 +71,9 @@ class Site:
     def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = (), owner: str = "") -> Selection:
         """The query's rows and columns. `site` is the `owner`'s index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
+        if plan.disclosure == "private":
+            kept = row_sets.to_mask(self.kept, self.rows)
+            return Selection(select_private(plan, query, self.frame, site, owner, kept, self.choices.omit), b"")
         if plan.disclosure == "exact":
             plan, frame = with_formula_columns(plan, query, self.frame, self.choices.omit)
             frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows), owner)

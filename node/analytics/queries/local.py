@@ -6,9 +6,8 @@ from dataclasses import replace
 import numpy as np
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
-from node.analytics.queries.registry import computation_for, procedure_for
+from node.analytics.queries.registry import AnyComputation, computation_for, procedure_for
 from node.analytics.spec.query import Analysis
-from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 from node.analytics.sums.state import Outcome, Withheld
@@ -43,7 +42,7 @@ def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = Tr
     raise AnalyticsError(outcome.message)
 
 
-def run_rounds(computation: Computation, frames: Sequence[Frame]) -> Outcome:
+def run_rounds(computation: AnyComputation, frames: Sequence[Frame]) -> Outcome:
     """Sum the sites' words until the query ends. Raises `Blocked` if a site leaves."""
     state = computation.initial()
     while (outcome := computation.outcome(state)) is None:

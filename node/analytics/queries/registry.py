@@ -2,7 +2,10 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from typing import TypeAlias
 
+from node.analytics.private.computation import PrivateComputation
+from node.analytics.private.registry import private_procedure_for
 from node.analytics.queries.correlation import CorrelationProcedure
 from node.analytics.queries.count import CountProcedure
 from node.analytics.queries.crosstab import CrosstabProcedure
@@ -19,6 +22,8 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Procedure
 
+AnyComputation: TypeAlias = Computation | PrivateComputation
+
 _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
     "count": CountProcedure,
     "glm": GlmProcedure,
@@ -33,13 +38,17 @@ _PROCEDURES: Mapping[str, Callable[[Analysis], Procedure]] = {
 
 
 def procedure_for(analysis: Analysis) -> Procedure:
-    """Validate a query against its plan. Raises `AnalyticsError`."""
+    """Validate a query against its guarded or exact plan. Raises `AnalyticsError`."""
+    assert not analysis.is_private, "these procedures add no noise"
     analysis.check_version()
+    analysis.check_cost()
     analysis.check_names()
     plan = with_expressions(analysis.plan, analysis.query.computed_columns)
     return _PROCEDURES[analysis.query.kind](replace(analysis, plan=plan))
 
 
-def computation_for(analysis: Analysis, *, own_cells: bool = False) -> Computation:
+def computation_for(analysis: Analysis, *, own_cells: bool = False) -> AnyComputation:
     """The rounds of a query. Raises `AnalyticsError` if the plan doesn't permit it."""
+    if analysis.is_private:
+        return PrivateComputation(private_procedure_for(analysis))
     return Computation(procedure_for(analysis), own_cells=own_cells)

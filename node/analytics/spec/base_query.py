@@ -2,6 +2,8 @@
 
 from abc import abstractmethod
 
+from pydantic import Field
+
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.fields import Name, Strict
 from node.analytics.spec.plan import Conditions
@@ -13,6 +15,8 @@ class BaseQuery(Strict):
     cohort: Name = "all"
     where: Conditions = ()
     """Further conditions on the cohort's rows. Guarded studies reject them."""
+    cost: int = Field(default=0, ge=0, lt=1 << 62, strict=True)
+    """What a query of a private study spends: μ² in millionths. It is 0 in other studies."""
 
     @property
     @abstractmethod

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
 import numpy as np
-from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, ValidationError, model_validator
+from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_validator
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
@@ -27,6 +27,7 @@ from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, unknown, unknown_column
 from node.base.errors import describe_errors
+from node.ml.accounting import DEFAULT_DELTA, cost_of
 
 SITE = "site"
 """The name of the factor whose levels are the data owners. No column of a plan has this name."""
@@ -47,6 +48,8 @@ K_DEFAULT = 5
 K_MIN = 3
 K_MAX = 1_000
 MAGNITUDE_MAX = 1e15
+EPSILON_MAX = 1_000
+RANGE_WIDTH_MIN = 1e-12
 
 
 def _ascending(values: tuple[float, ...]) -> tuple[float, ...]:
@@ -69,19 +72,15 @@ _Expression = Annotated[str, Field(max_length=CHARACTERS_MAX), AfterValidator(sa
 Conditions = Annotated[tuple[_Condition, ...], Field(max_length=CONDITIONS_MAX)]
 
 
-def _available(level: object) -> object:
-    if level == "private":
-        raise ValueError('differentially private statistics are not available yet: choose "guarded" or "exact"')
-    return level
-
-
-Disclosure = Literal["guarded", "exact"]
+Disclosure = Literal["guarded", "exact", "private"]
 
 
 class NumericColumn(Strict):
     """A column of numbers."""
 
     kind: Literal["numeric"] = "numeric"
+    range: tuple[_Number, _Number] | None = None
+    """The public lower and upper bound, which a private study needs. Its means and models clip values to them."""
     resolution: Annotated[float, Field(strict=True, ge=1e-12, le=1e12)] | None = None
     """Every value is a multiple of this, and quantiles are searched on that grid. Without it, any float is valid."""
     cuts: Annotated[tuple[_Number, ...], Field(max_length=CUTS_MAX), AfterValidator(_ascending)] = ()
@@ -107,6 +106,8 @@ class NumericColumn(Strict):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
+        if self.range is not None and self.range[1] - self.range[0] < RANGE_WIDTH_MIN:
+            raise ValueError("range must be a lower and a higher number, such as [0, 120]")
         if len(self.boundary_knots) == 1:
             raise ValueError("boundary_knots must be two numbers")
         if self.identifier and (others := self.model_dump(exclude_defaults=True).keys() - {"identifier", "missing"}):
@@ -204,8 +205,17 @@ class Cohort(Strict):
 class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
-    disclosure: Annotated[Disclosure, BeforeValidator(_available)] = "guarded"
-    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md."""
+    disclosure: Disclosure = "guarded"
+    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md.
+
+    `private` adds noise, which protects the rows from any analyst. See docs/private-studies.md.
+    """
+    epsilon: Annotated[float, Field(strict=True, gt=0, le=EPSILON_MAX)] | None = None
+    """The ε of a private study: what all its queries may spend together."""
+    delta: float = Field(default=DEFAULT_DELTA, strict=True, gt=0, lt=1)
+    """The δ of that guarantee."""
+    unit: Name | None = None
+    """The identifier column of persons. A private study then protects all of a person's rows at a site, not one row."""
     k: int = Field(default=K_DEFAULT, ge=K_MIN, le=K_MAX, strict=True)
     """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
@@ -218,6 +228,11 @@ class Plan(Strict):
     def may_add_level(self, level: str, rows: int) -> bool:
         """Whether a site's value may enter the public plan unconfirmed. A short one, such as IV, is no name or id."""
         return rows >= self.k or (self.disclosure == "exact" and len(level) <= 2)
+
+    @property
+    def limit(self) -> int:
+        """The most that a private study's queries may cost together: μ² in millionths. It is 0 for other studies."""
+        return 0 if self.epsilon is None else cost_of(self.epsilon, self.delta)
 
     @property
     def open_columns(self) -> tuple[str, ...]:
@@ -276,9 +291,10 @@ class Plan(Strict):
     def _check(self) -> Self:
         if SITE in self.columns:
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
-        if self.disclosure == "guarded" and self.open_columns:
+        if self.disclosure != "exact" and self.open_columns:
             raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
         self._check_derived()
+        self._check_privacy()
         for name, cohort in self.cohorts.items():
             try:
                 for column in cohort.complete:
@@ -290,6 +306,26 @@ class Plan(Strict):
             except AnalyticsError as error:
                 raise ValueError(f"cohorts.{name}: {error}") from error
         return self
+
+    def _check_privacy(self) -> None:
+        if self.disclosure != "private":
+            if self.epsilon is not None or self.delta != DEFAULT_DELTA or self.unit is not None:
+                raise ValueError('epsilon, delta and unit need disclosure = "private"')
+            return
+        if self.epsilon is None:
+            raise ValueError("a private study needs epsilon, such as 4")
+        if not self.limit:
+            raise ValueError(f"epsilon: {self.epsilon:g} is too small to account for; use a larger epsilon or delta")
+        if self.per_site_rules:
+            raise ValueError("a private study has no cell rules: remove per_site_rules")
+        if self.unit is not None and not is_identifier(self.columns.get(self.unit)):
+            raise ValueError(f"unit: {self.unit!r} must be a column with `identifier = true`")
+        numeric = {name: own for name, own in self.columns.items() if isinstance(own, NumericColumn)}
+        if unbounded := [name for name, own in numeric.items() if own.range is None and self.is_variable(name)]:
+            raise ValueError(
+                f"a private study needs a public range for {listed(unbounded)}: write `range = [LOW, HIGH]` in the "
+                f"study file, or pass --range {shlex.quote(f'{unbounded[0]}=LOW,HIGH')}"
+            )
 
     def _check_derived(self) -> None:
         """A derived column can read the table's columns, and those derived before it."""

@@ -70,6 +70,21 @@ class Analysis:
         """Whether the rules of guarded studies apply: not in an exact study, and not to a user's own file."""
         return self.is_protected and self.plan.disclosure == "guarded"
 
+    @property
+    def is_private(self) -> bool:
+        """Whether the result is differentially private."""
+        return self.is_protected and self.plan.disclosure == "private"
+
+    def check_cost(self) -> None:
+        """Raise `AnalyticsError` unless the query has a cost that the study permits."""
+        if not self.is_private and self.query.cost:
+            raise AnalyticsError("Only a private study has a budget to spend. Remove --spend.")
+        if self.is_private and not 0 < self.query.cost <= self.plan.limit:
+            raise AnalyticsError(
+                "A query of a private study spends more than 0% and at most 100% of the study's budget. "
+                "Pass a share, such as --spend 10%."
+            )
+
     def require_exact(self, feature: str, reason: str) -> None:
         """Raise `AnalyticsError` in a guarded study. `feature` starts a sentence, and `reason` follows "because"."""
         if self.is_guarded:

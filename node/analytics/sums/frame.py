@@ -40,6 +40,12 @@ class Frame:
             self, rows=0, numbers=numbers, codes=codes, excluded=excluded, exclusions=exclusions, is_uninformative=True
         )
 
+    def take(self, rows: slice | NDArray[np.int64]) -> "Frame":
+        """The columns in these rows."""
+        numbers = {name: values[rows] for name, values in self.numbers.items()}
+        codes = {name: values[rows] for name, values in self.codes.items()}
+        return Frame(len(range(self.rows)[rows]) if isinstance(rows, slice) else rows.size, numbers, codes)
+
     def present(self, column: str) -> NDArray[np.bool_]:
         """Which rows have a value in the column."""
         return ~np.isnan(self.numbers[column]) if column in self.numbers else self.codes[column] != MISSING_CODE

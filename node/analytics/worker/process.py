@@ -11,13 +11,12 @@ from node.analytics.data.reading import read_unchecked
 from node.analytics.data.site import Site, open_site
 from node.analytics.data.versions import compare_versions
 from node.analytics.errors import AnalyticsError, Blocked, Rule
-from node.analytics.queries.registry import computation_for
+from node.analytics.queries.registry import AnyComputation, computation_for
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import decode_plan, encode_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
-from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.programs.extra_files import digest_of
@@ -36,7 +35,7 @@ Reply = tuple[Strict, Sequence[bytes]]
 class _Selection:
     """A query's rows, or this site's veto."""
 
-    computation: Computation
+    computation: AnyComputation
     frame: Frame | None = None
     record: bytes = b""
     veto: Rule | None = None

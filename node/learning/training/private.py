@@ -4,11 +4,9 @@ This is DP-SGD (Abadi et al. 2016) at sampling rate 1. The rows influence the mo
 no row can make it fail. With a `unit`, a person's mean gradient takes the place of a row's (McMahan et al. 2018).
 """
 
-import os
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-import numpy as np
 import torch
 from torch import nn
 
@@ -22,6 +20,7 @@ from node.learning.training.losses import Loss
 from node.learning.training.private_gradients import ExampleGradients, FailedRows
 from node.learning.training.private_persons import PersonGroups
 from node.ml.accounting import noise_multiplier
+from node.ml.noise import standard_normal
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError
 
@@ -118,7 +117,4 @@ def clipped_sum(gradients: torch.Tensor, norm_max: float) -> torch.Tensor:
 
 def gaussian_noise(count: int) -> torch.Tensor:
     """Return standard normal float64 values from the operating system's secure random generator."""
-    integers = np.frombuffer(os.urandom(8 * count), np.uint64) >> np.uint64(12)
-    # The midpoints of 2**52 equal intervals are exact in float64, symmetric, and never 0 or 1.
-    noise: torch.Tensor = torch.special.ndtri(torch.from_numpy((integers + 0.5) / 2**52))
-    return noise
+    return torch.from_numpy(standard_normal(count))

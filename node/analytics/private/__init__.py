@@ -1,0 +1,1 @@
+"""Differentially private queries. See docs/internals/private-statistics.md."""

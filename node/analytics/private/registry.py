@@ -1,0 +1,24 @@
+"""Maps a private query to its procedure."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from node.analytics.private.count import PrivateCount
+from node.analytics.private.procedure import PrivateProcedure
+from node.analytics.private.support import check_supported
+from node.analytics.spec.derived import with_expressions
+from node.analytics.spec.query import Analysis
+
+_PROCEDURES: Mapping[str, Callable[[Analysis], PrivateProcedure]] = {
+    "count": PrivateCount,
+}
+
+
+def private_procedure_for(analysis: Analysis) -> PrivateProcedure:
+    """Validate a query against its private plan. Raises `AnalyticsError`."""
+    analysis.check_version()
+    check_supported(analysis.query)
+    analysis.check_cost()
+    analysis.check_names()
+    plan = with_expressions(analysis.plan, analysis.query.computed_columns)
+    return _PROCEDURES[analysis.query.kind](replace(analysis, plan=plan))

@@ -1,0 +1,50 @@
+"""The queries and options that a private study rejects, and why."""
+
+from typing import Final
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.query import Query
+from node.analytics.spec.regression import Glm
+
+_KINDS: Final = {
+    "cox": "each row enters the risk sets of the others, so its influence has no useful bound. "
+    "Compare curves with `lepton stats km --by`, or fit a logistic model of the event by a fixed time",
+    "correlation": "it has no version with noise. Fit a linear model of one column on the other",
+    "validate": "a model's held-out rows are not covered by the study's budget. Validate it in another study",
+}
+
+
+def check_supported(query: Query) -> None:
+    """Raise `AnalyticsError` if no private procedure answers the query."""
+    if query.kind in _KINDS:
+        raise AnalyticsError(f"A private study cannot run `{query.kind}`, because {_KINDS[query.kind]}.")
+    if isinstance(query, Glm):
+        for is_used, option, reason in _model_options(query):
+            if is_used:
+                raise AnalyticsError(f"A private study cannot use {option}, because {reason}.")
+
+
+def _model_options(query: Glm) -> list[tuple[bool, str, str]]:
+    return [
+        (
+            query.family == "poisson" or query.exposure is not None,
+            "--family poisson or an offset",
+            "a row's influence on a rate is unbounded. Fit a linear or a logistic model",
+        ),
+        (
+            query.cluster is not None,
+            "cluster()",
+            "a cluster's sum depends on several rows. In a study with --unit, each person already counts once",
+        ),
+        (query.weights is not None, "--weights", "the noise would have to cover the largest weight. Remove them"),
+        (
+            query.ipw is not None,
+            "--ipw",
+            "inverse probabilities are unbounded. Adjust for the confounders in the formula",
+        ),
+        (
+            query.meta_analysis,
+            "--meta-analysis",
+            "each site's fit would cost as much as the pooled one. Add `site` to the formula",
+        ),
+    ]
