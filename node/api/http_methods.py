@@ -33,6 +33,7 @@ Number = Annotated[int, Field(ge=0, lt=1 << 63)]
 Level = Text | int
 StudyText = Annotated[str, Field(description="The text of a study file, in TOML.")]
 WaitS = Annotated[float, Field(ge=0, le=WAIT_S_MAX, description="How many seconds to wait for the result.")]
+Spend = Annotated[str, Field(max_length=100, description="In a private study, a share of its budget, such as `30%`.")]
 ResultFormat = Literal["html", "xlsx", "csv", "svg", "txt", "json"]
 
 
@@ -49,6 +50,7 @@ class Method:
 
 def _query(summary: str, required: Mapping[str, Any], **optional: Any) -> Method:
     common = {"study": StudyId, "cohort": Text | None, "where": Texts | Text, "wait_s": WaitS}
+    common |= {"spend": Spend | None, "dry_run": bool, "again": bool}
     return Method(summary, shapes.StatsResult, required, {**optional, **common})
 
 

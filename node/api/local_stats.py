@@ -12,13 +12,15 @@ from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import DATE, Draft, local_plan
 from node.analytics.data.grids import cut_points, value_range
 from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes
+from node.analytics.errors import AnalyticsError
+from node.analytics.private.registry import private_procedure_for
 from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.spec.derived import parse_definitions
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan
+from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.api.errors import InvalidArgument
@@ -26,12 +28,18 @@ from node.api.local_data import find_data, is_data_set
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
 from node.api.session import Session, run_in_thread
+from node.api.spending import Spending
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.authoring.files.studyfile import read_study_file
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
+
+_NOT_PRIVATE = (
+    "This result is exact, so it is not private. Unlike the private study's, it has no noise, clips no value to its "
+    "range, and counts rows, never persons."
+)
 
 
 class LocalStats(Queries):
@@ -56,12 +64,18 @@ class LocalStats(Queries):
         self._choices = parse_choices(missing=missing, real=real)
         self._definitions = parse_definitions(derive)
 
-    async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
+    async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
+        spending.reject("a query on your own file adds no noise")
         if cohort is not None and not study:
             raise InvalidArgument("a file has no cohorts: add --study with a study file or an id, or remove --cohort")
         plan = await self._study_plan(study) if study else None
+        notes: tuple[str, ...] = ()
+        if plan is not None and plan.disclosure == "private":
+            notes = (_NOT_PRIVATE, *_why_rejected(plan, request))
+            plan = parse_plan(plan.model_dump(exclude={"epsilon", "delta", "unit"}) | {"disclosure": "exact"})
         async with find_data(self._session, self._data) as path:
-            return await run_in_thread(lambda: self._compute(path, request, plan, cohort))
+            result = await run_in_thread(lambda: self._compute(path, request, plan, cohort))
+        return StatsResult(result.report, notes=notes)
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: they load the learning code.
@@ -162,6 +176,16 @@ class LocalStats(Queries):
             fields = {"cuts": cut_points(values, 1), "boundary_knots": value_range(values), "exposure": True}
             columns[name] = columns[name].model_copy(update=fields)
         return plan.model_copy(update={"columns": columns})
+
+
+def _why_rejected(plan: Plan, request: QueryRequest) -> list[str]:
+    """Why the private study itself would not answer the query."""
+    query = request.query(plan).model_copy(update={"cost": plan.limit, "cohort": next(iter(plan.cohorts))})
+    try:
+        private_procedure_for(Analysis(plan, query, ("one", "another")))
+    except AnalyticsError as error:
+        return [] if SITE in query.tested_columns else [f"The study would reject this query: {error}"]
+    return []
 
 
 def _inputs(expressions: Iterable[str]) -> list[str]:

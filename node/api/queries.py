@@ -10,6 +10,7 @@ from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
 from node.api.errors import InvalidArgument
 from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
+from node.api.spending import Spending
 from node.api.stats_result import StatsResult
 
 
@@ -17,14 +18,24 @@ class Queries(ABC):
     """What `member.stats` and `lepton.local_stats` have in common."""
 
     @abstractmethod
-    async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult: ...
+    async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult: ...
 
     @abstractmethod
     async def _validate(self, model: Path | str, study: str) -> StatsResult: ...
 
-    async def count(self, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()) -> StatsResult:
+    async def count(
+        self,
+        *,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
+    ) -> StatsResult:
         """Count the rows."""
-        return await self._run(QueryRequest(lambda _: Count(), columns()).filtered(where), study, cohort)
+        request = QueryRequest(lambda _: Count(), columns())
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def table1(
         self,
@@ -35,6 +46,9 @@ class Queries(ABC):
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares."""
         names = (variables,) if isinstance(variables, str) else tuple(variables)
@@ -46,10 +60,19 @@ class Queries(ABC):
                 tests=tests,
             )
 
-        return await self._run(QueryRequest(build, columns(*names, factors=[by])).filtered(where), study, cohort)
+        request = QueryRequest(build, columns(*names, factors=[by]))
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def correlation(
-        self, variables: Sequence[str] = (), *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+        self,
+        variables: Sequence[str] = (),
+        *,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Correlate a list of numeric columns, or all of them, in the rows that have them all. Needs an exact study."""
         names = (variables,) if isinstance(variables, str) else tuple(variables)
@@ -60,14 +83,24 @@ class Queries(ABC):
                 raise InvalidArgument("a correlation needs at least two numeric columns: name them")
             return Correlation(variables=chosen)
 
-        return await self._run(QueryRequest(build, columns(*names)).filtered(where), study, cohort)
+        request = QueryRequest(build, columns(*names))
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def crosstab(
-        self, row: str, column: str, *, study: str = "", cohort: str | None = None, where: Sequence[str] = ()
+        self,
+        row: str,
+        column: str,
+        *,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Cross-tabulate two categorical columns, and test their independence."""
         request = QueryRequest(lambda _: Crosstab(row=row, column=column), columns(factors=[row, column]))
-        return await self._run(request.filtered(where), study, cohort)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def histogram(
         self,
@@ -77,10 +110,13 @@ class Queries(ABC):
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Count a numeric column's values between its cut points."""
         request = QueryRequest(lambda _: Histogram(column=column, by=by), columns(column, factors=[by]))
-        return await self._run(request.filtered(where), study, cohort)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def glm(
         self,
@@ -97,6 +133,9 @@ class Queries(ABC):
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Fit a generalized linear model. Check `json["converged"]`.
 
@@ -112,7 +151,10 @@ class Queries(ABC):
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
-            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
+            where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
+            spend: In a private study, the share of its whole budget to pay, such as `"30%"`.
+            dry_run: With `spend`, return only the cost and the expected noise, for free.
+            again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         references = _as_text(ref)
         request = model_request(
@@ -125,7 +167,7 @@ class Queries(ABC):
             anova=anova,
             meta_analysis=meta_analysis,
         )
-        return await self._run(request.filtered(where), study, cohort)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def km(
         self,
@@ -140,6 +182,9 @@ class Queries(ABC):
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Estimate Kaplan-Meier curves, or cumulative incidences with competing risks.
 
@@ -154,7 +199,10 @@ class Queries(ABC):
             censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
-            where: Conditions on the rows, such as `age >= 65`. Only for exact studies and local files.
+            where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
+            spend: In a private study, the share of its whole budget to pay, such as `"30%"`.
+            dry_run: With `spend`, return only the cost and the expected noise, for free.
+            again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         times = (at,) if isinstance(at, int | float | str) else tuple(at)
         request = QueryRequest(
@@ -169,7 +217,7 @@ class Queries(ABC):
             ),
             columns(time, factors=[event, by]),
         )
-        return await self._run(request.filtered(where), study, cohort)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def cox(
         self,
@@ -188,6 +236,9 @@ class Queries(ABC):
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
     ) -> StatsResult:
         """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
 
@@ -207,7 +258,7 @@ class Queries(ABC):
             meta_analysis=meta_analysis,
             ph_test=ph_test,
         )
-        return await self._run(request.filtered(where), study, cohort)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def validate(self, model: Path | str, *, study: str = "") -> StatsResult:
         """Validate a training job's model on the sites' held-out rows. On a local file, `model` may also be a file."""

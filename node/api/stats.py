@@ -3,25 +3,29 @@
 import asyncio
 import builtins
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 from pydantic import TypeAdapter
 
 from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.errors import Rule
+from node.analytics.private.registry import private_procedure_for
 from node.analytics.reports.build import build_report
+from node.analytics.reports.format4.private.envelope import share_text, with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
+from node.api.forecast import forecast_report
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study
+from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_unaffordable
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of, short, study_to_query, why_unusable
@@ -40,14 +44,18 @@ POLL_S, POLL_S_MAX = 0.1, 0.5
 NOTICE_AFTER_S = 5.0
 """How long a query may wait for the same members before the caller is told their names."""
 OPEN = ("waiting", "running")
+_OTHER_DISPLAY = "An HTML file and `lepton stats show` have the --at and --tests with which this query was paid for."
 
 
 class Stats(Queries):
     """Federated statistics: see docs/statistics.md. A query waits for its result.
 
     `study` is an id or a prefix, and defaults to the only study that this member can query. `cohort` names one of its
-    cohorts, and defaults to the query's complete cases. In an exact study, `where` filters the rows. A query raises
+    cohorts, and defaults to the query's complete cases. Unless it is guarded, `where` filters the rows. A query raises
     `QueryBlocked` if a disclosure rule stops it, and `QueryFailed` if it ends for another reason.
+
+    In a private study, `spend` is the share of its budget that a query pays, such as `"30%"`, and `dry_run` returns
+    its cost and expected noise. A repeated query returns its earlier result for free, unless you pass `again`.
 
     Example::
 
@@ -88,7 +96,7 @@ class Stats(Queries):
         return await self._session.client.query(topics.QUERY, query=(await self._session.find("query", query)).hex())
 
     async def result(self, query: str) -> StatsResult:
-        """Return the result of an earlier query, without using the quota. Waits if it is still running."""
+        """Return the result of an earlier query, for free. Waits if it is still running."""
         return await self._result((await self._session.find("query", query)).hex())
 
     async def approve(self, query: str, *, comment: str = "") -> Outcome:
@@ -107,18 +115,67 @@ class Stats(Queries):
         return await self._session.submit(training.CONTRACT, "refuse", training.Refuse(id_, why))
 
     async def cancel(self, query: str) -> Outcome:
-        """End a query that this member asked. It still counts against the quota."""
+        """End a query that this member asked. It still counts against the quota, and may have spent its cost."""
         id_ = await self._session.find("query", query)
         return await self._session.submit(training.CONTRACT, "end-query", training.EndQuery(id_))
 
-    async def _run(self, request: QueryRequest, study: str, cohort: str | None) -> StatsResult:
+    async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
         details = await self._usable(study)
         plan = plan_of(details)
+        if plan.disclosure != "private":
+            spending.reject(f"study {short(details['id'])} is {plan.disclosure}")
         query = await run_in_thread(lambda: request.query(plan))
         incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
         # In an exact study, the sites exclude the rows with missing values.
         cohort = choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), cohort)
-        return await self._ask(details, plan, query.model_copy(update={"cohort": cohort}))
+        query = query.model_copy(update={"cohort": cohort})
+        if plan.disclosure == "private":
+            return await self._run_private(details, plan, query, spending)
+        return await self._ask(details, plan, query)
+
+    async def _run_private(self, study: Study, plan: Plan, query: Query, spending: Spending) -> StatsResult:
+        query = query.model_copy(update={"cost": 1 if spending.spend is None else spending.cost(plan)})
+        analysis, privacy = await self._analysis(study, plan, query), study["privacy"]
+        assert privacy is not None
+        # Why a query is impossible comes before what it would cost.
+        await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
+        if spending.spend is None:
+            raise InvalidArgument(
+                f"study {short(study['id'])} is private, so each query pays a share of its budget, of which "
+                f"{share_text(privacy['remaining_share'])} remains. Add an option such as --spend 10%, and --dry-run "
+                "to see the expected noise for free"
+            )
+        versions, org = await self._versions(study), self._session.settings.org
+        paid = None if spending.again else find_paid(versions, query, spending, org)
+        why = paid and paid.why_unusable(study, query)
+        if spending.dry_run:
+            forecast = await run_in_thread(lambda: private_procedure_for(analysis).forecast(privacy["units"]))
+            return StatsResult(forecast_report(analysis, forecast, study, None if why else paid))
+        if why:
+            raise InvalidArgument(f"{why}. To pay again, add --again")
+        if paid:
+            return await self._show_paid(paid, study, query)
+        if why := why_unaffordable(study, query.cost):
+            raise InvalidArgument(why)
+        fields = query.model_dump(mode="json")
+        repeats = sum(each["query"] == fields and each["analyst"] == org for each in versions[0]["queries"])
+        return await self._ask(study, plan, query, repeats)
+
+    async def _versions(self, study: Study) -> builtins.list[Study]:
+        """The study and those that it amends, newest first, with all their queries."""
+        versions: builtins.list[Study] = []
+        id_: str | None = study["id"]
+        while id_ is not None:
+            versions.append(await self._session.client.query(topics.STUDY, study=id_, count=studies.QUOTA_MAX))
+            id_ = versions[-1]["amends"]
+        return versions
+
+    async def _show_paid(self, paid: Paid, study: Study, query: Query) -> StatsResult:
+        id_, when = paid.query["id"], "" if paid.study["id"] == study["id"] else ", before the study was amended"
+        self._session.say(
+            f"Nothing was spent: query {short(id_)} has paid for this result{when}. To pay for a new one, add --again."
+        )
+        return await self._result(id_, query.model_dump(include=set(DISPLAY_FIELDS)))
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: loads the learning code.
@@ -140,9 +197,12 @@ class Stats(Queries):
             raise InvalidArgument(reason)
         return details
 
-    async def _ask(self, study: Study, plan: Plan, query: Query) -> StatsResult:
+    async def _analysis(self, study: Study, plan: Plan, query: Query) -> Analysis:
         version = version_for((await self._session.client.status())["protocol"])
-        analysis = Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
+        return Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
+
+    async def _ask(self, study: Study, plan: Plan, query: Query, repeats: int = 0) -> StatsResult:
+        analysis = await self._analysis(study, plan, query)
         call = await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
         id_ = (await self._session.submit(studies.CONTRACT, "ask", call)).id
         if query.kind not in study["kinds"]:
@@ -158,7 +218,8 @@ class Stats(Queries):
             )
         return await self._result(id_)
 
-    async def _result(self, id_: str) -> StatsResult:
+    async def _result(self, id_: str, display: Mapping[str, Any] | None = None) -> StatsResult:
+        """`display` replaces those fields of the query that change only its report."""
         later = f"To get its result, run: lepton stats show {short(id_)}"
         try:
             summary = await self._wait(id_)
@@ -180,10 +241,22 @@ class Stats(Queries):
         # The dashboard and the HTTP API record their own downloads.
         if caller().via == "command":
             await self._session.require_record("result-read", query=id_, study=summary["study"])
-        query: Query = TypeAdapter(Query).validate_python(final["query"])
-        analysis = Analysis(parse_plan(final["plan"]), query, tuple(final["sites"]))
+        asked: Query = TypeAdapter(Query).validate_python(final["query"])
+        analysis = Analysis(parse_plan(final["plan"]), asked.model_copy(update=display), tuple(final["sites"]))
         report = await run_in_thread(partial(build_report, final["result"], analysis, final["incomplete"]))
-        return StatsResult(report, id_, page=partial(_page, self._session.folder, id_, final["state"]))
+        if analysis.is_private:
+            report = with_remaining(report, await self._remaining_share(summary["study"]))
+        notes = [] if analysis.query == asked else [_OTHER_DISPLAY]
+        return StatsResult(report, id_, notes=notes, page=partial(_page, self._session.folder, id_, final["state"]))
+
+    async def _remaining_share(self, id_: str) -> float:
+        """What remains in the study's latest private version."""
+        share, following = 0.0, cast("str | None", id_)
+        while following is not None:
+            study = await self._session.client.query(topics.STUDY, study=following, count=0)
+            share = share if study["privacy"] is None else study["privacy"]["remaining_share"]
+            following = study["superseded_by"]
+        return share
 
     async def _wait(self, id_: str) -> QuerySummary:
         clock = asyncio.get_running_loop().time

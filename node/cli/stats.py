@@ -1,23 +1,22 @@
 """`lepton stats`: federated statistics in a study, or on a local file."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from collections.abc import Awaitable, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from node.api import Member, QueryBlocked, QueryFailed
-from node.cli.basics import CommandError, Json, console, print_json, print_note, print_text, sanitize
-from node.cli.common import Comment, call_member, publish
+from node.cli.basics import CommandError, Json
+from node.cli.common import Comment, publish
 from node.cli.draft_options import ReadAs
 from node.cli.stats_options import (
+    Again,
     Anova,
     By,
     Cohort,
     Contrast,
     Data,
     Derive,
+    DryRun,
     Ipw,
     MetaAnalysis,
     Missing,
@@ -26,10 +25,12 @@ from node.cli.stats_options import (
     Real,
     Ref,
     Robust,
+    Spend,
     Study,
     Weights,
     Where,
 )
+from node.cli.stats_running import Source, present, run
 
 if TYPE_CHECKING:
     # For annotations only: they load numpy.
@@ -44,40 +45,15 @@ commands = typer.Typer(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Source:
-    """The options that select a local file."""
-
-    data: Path | None
-    missing: Sequence[str] | None
-    real: Sequence[str] | None
-    derive: Sequence[str] | None
-    read_as: Sequence[str] | None
-
-    def queries(self, member: Member) -> "Queries":
-        if self.data is not None:
-            return member.stats.on_file(
-                self.data,
-                read_as=self.read_as or (),
-                missing=self.missing or (),
-                real=self.real or (),
-                derive=self.derive or (),
-            )
-        if self.derive:
-            raise CommandError("--derive applies only to --data; in a study, use `lepton study amend --derive`")
-        if self.missing or self.real or self.read_as:
-            raise CommandError(
-                "--missing, --real and --read-as apply only to --data; a study declares its missing codes"
-            )
-        return member.stats
-
-
 @commands.command()
 def count(
     context: typer.Context,
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -90,13 +66,8 @@ def count(
 
     Example: lepton stats count
     """
-    _run(
-        context,
-        _Source(data, missing, real, derive, read_as),
-        lambda stats: stats.count(study=study, cohort=cohort, where=where or ()),
-        out,
-        json,
-    )
+    scope = _scope(study, cohort, where, spend, dry_run, again)
+    run(context, Source(data, missing, real, derive, read_as), lambda stats: stats.count(**scope), out, json)
 
 
 @commands.command()
@@ -108,6 +79,9 @@ def table1(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -120,14 +94,9 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    source = _Source(data, missing, real, derive, read_as)
-    _run(
-        context,
-        source,
-        lambda stats: stats.table1(columns or (), by=by, tests=tests, study=study, cohort=cohort, where=where or ()),
-        out,
-        json,
-    )
+    scope = _scope(study, cohort, where, spend, dry_run, again)
+    source = Source(data, missing, real, derive, read_as)
+    run(context, source, lambda stats: stats.table1(columns or (), by=by, tests=tests, **scope), out, json)
 
 
 @commands.command()
@@ -137,6 +106,9 @@ def correlation(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -149,8 +121,9 @@ def correlation(
 
     Example: lepton stats correlation age cholesterol weight
     """
-    source, names, rows = _Source(data, missing, real, derive, read_as), columns or (), where or ()
-    _run(context, source, lambda stats: stats.correlation(names, study=study, cohort=cohort, where=rows), out, json)
+    scope = _scope(study, cohort, where, spend, dry_run, again)
+    source = Source(data, missing, real, derive, read_as)
+    run(context, source, lambda stats: stats.correlation(columns or (), **scope), out, json)
 
 
 @commands.command()
@@ -161,6 +134,9 @@ def crosstab(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -173,14 +149,9 @@ def crosstab(
 
     Example: lepton stats crosstab sex disease
     """
-    source = _Source(data, missing, real, derive, read_as)
-    _run(
-        context,
-        source,
-        lambda stats: stats.crosstab(row, column, study=study, cohort=cohort, where=where or ()),
-        out,
-        json,
-    )
+    scope = _scope(study, cohort, where, spend, dry_run, again)
+    source = Source(data, missing, real, derive, read_as)
+    run(context, source, lambda stats: stats.crosstab(row, column, **scope), out, json)
 
 
 @commands.command()
@@ -191,6 +162,9 @@ def histogram(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -203,14 +177,9 @@ def histogram(
 
     Example: lepton stats histogram age --by sex --out age.svg
     """
-    source = _Source(data, missing, real, derive, read_as)
-    _run(
-        context,
-        source,
-        lambda stats: stats.histogram(column, by=by, study=study, cohort=cohort, where=where or ()),
-        out,
-        json,
-    )
+    scope = _scope(study, cohort, where, spend, dry_run, again)
+    source = Source(data, missing, real, derive, read_as)
+    run(context, source, lambda stats: stats.histogram(column, by=by, **scope), out, json)
 
 
 @commands.command()
@@ -228,6 +197,9 @@ def glm(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -240,6 +212,7 @@ def glm(
 
     Example: lepton stats glm "disease ~ age + sex + log(cholesterol)" --family binomial --out fit.html
     """
+    scope = _scope(study, cohort, where, spend, dry_run, again)
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.glm(
@@ -252,12 +225,10 @@ def glm(
             anova=anova,
             meta_analysis=meta_analysis,
             ref=_references(ref),
-            study=study,
-            cohort=cohort,
-            where=where or (),
+            **scope,
         )
 
-    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
+    run(context, Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -281,6 +252,9 @@ def km(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -293,6 +267,7 @@ def km(
 
     Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
+    scope = _scope(study, cohort, where, spend, dry_run, again)
     try:
         times = [float(time) for text in at or () for time in text.split(",")]
     except ValueError:
@@ -307,12 +282,10 @@ def km(
             at=times,
             competing=competing,
             censor_level=censor_level,
-            study=study,
-            cohort=cohort,
-            where=where or (),
+            **scope,
         )
 
-    _run(context, _Source(data, missing, real, derive, read_as), estimate, out, json)
+    run(context, Source(data, missing, real, derive, read_as), estimate, out, json)
 
 
 @commands.command()
@@ -334,6 +307,9 @@ def cox(
     study: Study = "",
     cohort: Cohort = None,
     where: Where = None,
+    spend: Spend = None,
+    dry_run: DryRun = False,
+    again: Again = False,
     data: Data = None,
     missing: Missing = None,
     real: Real = None,
@@ -346,6 +322,7 @@ def cox(
 
     Example: lepton stats cox "Surv(days, died) ~ age + arm"
     """
+    scope = _scope(study, cohort, where, spend, dry_run, again)
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.cox(
@@ -360,12 +337,10 @@ def cox(
             meta_analysis=meta_analysis,
             ph_test=ph_test,
             ref=_references(ref),
-            study=study,
-            cohort=cohort,
-            where=where or (),
+            **scope,
         )
 
-    _run(context, _Source(data, missing, real, derive, read_as), fit, out, json)
+    run(context, Source(data, missing, real, derive, read_as), fit, out, json)
 
 
 @commands.command()
@@ -385,9 +360,9 @@ def validate(
 
     Example: lepton stats validate 3f9a --out calibration.svg
     """
-    _run(
+    run(
         context,
-        _Source(data, missing, real, derive, read_as),
+        Source(data, missing, real, derive, read_as),
         lambda stats: stats.validate(model, study=study),
         out,
         json,
@@ -396,18 +371,18 @@ def validate(
 
 @commands.command()
 def show(context: typer.Context, query: QueryId, out: Out = None, json: Json = False) -> None:
-    """Print or save an earlier query's result, without using the quota.
+    """Print or save an earlier query's result, without using the quota or a privacy budget.
 
     Waits if the query is still running. `lepton study show` lists the queries.
 
     Example: lepton stats show 7d20 --out fit.html
     """
-    _present(context, lambda member: member.stats.result(query), out or (), json)
+    present(context, lambda member: member.stats.result(query), out or (), json)
 
 
 @commands.command()
 def cancel(context: typer.Context, query: QueryId, json: Json = False) -> None:
-    """End a query that you asked. It still counts against the quota.
+    """End a query that you asked. It still counts against the quota, and may have spent its privacy cost.
 
     Example: lepton stats cancel 7d20
     """
@@ -446,6 +421,12 @@ def refuse(
     publish(context.obj, lambda member: member.stats.refuse(query, why), json=json, done=f"Refused query {query[:8]}.")
 
 
+def _scope(
+    study: str, cohort: str | None, where: list[str] | None, spend: str | None, dry_run: bool, again: bool
+) -> dict[str, Any]:
+    return {"study": study, "cohort": cohort, "where": where or (), "spend": spend, "dry_run": dry_run, "again": again}
+
+
 def _references(options: Sequence[str] | None) -> dict[str, str]:
     from node.analytics.data.choices import by_column
 
@@ -453,43 +434,3 @@ def _references(options: Sequence[str] | None) -> dict[str, str]:
     if repeated := [name for name in levels if len(set(levels[name])) > 1]:
         raise CommandError(f"--ref names several levels of {repeated[0]}; choose one")
     return {name: levels[name][0] for name in levels}
-
-
-def _run(
-    context: typer.Context,
-    source: _Source,
-    query: Callable[["Queries"], Awaitable["StatsResult"]],
-    out: Sequence[Path] | None,
-    json: bool,
-) -> None:
-    inputs = [] if source.data is None else [source.data.resolve(), (context.obj.dir / source.data).resolve()]
-    if overwritten := [path for path in out or () if path.resolve() in inputs]:
-        raise CommandError(f"--out would replace the data in {overwritten[0]}; choose another name")
-    _present(context, lambda member: query(source.queries(member)), out or (), json)
-
-
-def _present(
-    context: typer.Context, get: Callable[[Member], Awaitable["StatsResult"]], out: Sequence[Path], json: bool
-) -> None:
-    from node.api.stats_result import require_savable
-
-    for path in out:
-        require_savable(path)
-    try:
-        result = call_member(context.obj, get)
-    except QueryFailed as error:
-        if json:
-            rule = error.rule if isinstance(error, QueryBlocked) else None
-            print_json({"error": sanitize(str(error)), "id": error.query, "rule": rule})
-        raise
-    if json:
-        print_json(result.json)
-    else:
-        print_text(result.text(console.width))
-        if result.id is not None:
-            print_text(f"\nTo save this result later, run: lepton stats show {result.id[:8]} --out FILE")
-    for path in out:
-        result.save(path)
-        print_note(f"Saved {path}")
-    if result.json.get("converged") is False and all(term["estimate"] is None for term in result.json["terms"]):
-        raise CommandError("the model did not converge, so it has no estimates; see the warning above")

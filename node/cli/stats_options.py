@@ -14,8 +14,18 @@ Where = Annotated[
     list[str] | None,
     typer.Option(
         metavar="CONDITION",
-        help="Use only rows such as 'age >= 65', in an exact study or with --data. May be repeated.",
+        help="Use only rows such as 'age >= 65', in an exact or private study, or with --data. May be repeated.",
     ),
+]
+Spend = Annotated[
+    str | None,
+    typer.Option(metavar="PERCENT", help="In a private study: the share of its whole budget to pay, such as 30%."),
+]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="With --spend: show the cost and the expected noise, for free.")
+]
+Again = Annotated[
+    bool, typer.Option("--again", help="With --spend: pay for new noise, instead of showing the same query's result.")
 ]
 Data = Annotated[
     Path | None,

@@ -74,9 +74,10 @@ def _study_file(text: str) -> Iterator[Path]:
 
 async def _query(method: str, request: Request, member: Member, wait_s: float = WAIT_S_MAX, **query: Any) -> Any:
     result = await getattr(member.stats.within(wait_s), method.removeprefix("stats."))(**query)
-    # The guard records only files.
-    subject = {"action": method, "study": (await member.stats.get(result.id))["study"], "query": result.id}
-    await run_in_thread(partial(AuditTrail(Folder(request.app.state.folder)).require, "result-read", **subject))
+    if result.id is not None:
+        # The guard records only files.
+        subject = {"action": method, "study": (await member.stats.get(result.id))["study"], "query": result.id}
+        await run_in_thread(partial(AuditTrail(Folder(request.app.state.folder)).require, "result-read", **subject))
     return {"id": result.id, "report": result.report}
 
 

@@ -1,0 +1,111 @@
+"""What a query of a private study costs, and whether it was paid for before. Functions raise `InvalidArgument`."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any, Final
+
+from node.analytics.reports.format4.private.envelope import share_text
+from node.analytics.spec.plan import Plan
+from node.analytics.spec.query import Query
+from node.api.errors import InvalidArgument
+from node.api.shapes import QuerySummary, Study
+from node.api.study_choice import plan_of, short
+
+DISPLAY_FIELDS: Final = ("at", "tests")
+"""The fields of a query that change only its report."""
+_PERCENTAGE: Final = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{0,9})?|\.[0-9]{1,9})\s*%\s*")
+_HAS_RESULT: Final = ("waiting", "running", "done")
+
+
+@dataclass(frozen=True, slots=True)
+class Spending:
+    """The analyst's options for a private study."""
+
+    spend: str | None = None
+    dry_run: bool = False
+    again: bool = False
+
+    def reject(self, because: str) -> None:
+        """Raise if any option is set."""
+        given = {"--spend": self.spend is not None, "--dry-run": self.dry_run, "--again": self.again}
+        if options := " and ".join(name for name, is_given in given.items() if is_given):
+            raise InvalidArgument(f"remove {options}: only a private study has a budget, and {because}")
+
+    def cost(self, plan: Plan) -> int:
+        """The share of the plan's budget, rounded down. A bare number could be a fraction, a percentage or an ε."""
+        match = _PERCENTAGE.fullmatch(self.spend) if isinstance(self.spend, str) else None
+        if match is None or not 0 < Fraction(match[1]) <= 100:
+            raise InvalidArgument(
+                f"--spend must be a percentage of the study's budget, above 0% and at most 100%, such as '30%', not "
+                f"{self.spend!r}"
+            )
+        return max(1, int(Fraction(match[1]) * plan.limit / 100))
+
+
+@dataclass(frozen=True, slots=True)
+class Paid:
+    """An earlier query with the same terms, and the version of the study in which it was asked."""
+
+    query: QuerySummary
+    study: Study
+
+    def why_unusable(self, current: Study, query: Query) -> str:
+        """Why it cannot stand in for `query`; empty if it can."""
+        id_, state = short(self.query["id"]), self.query["state"]
+        if state not in _HAS_RESULT:
+            reason = f": {self.query['reason']}" if self.query["reason"] else ""
+            return f"the same query was paid for as {id_}, and has no result ({state}{reason})"
+        show = f"To see its result for free, run: lepton stats show {id_}"
+        if not _has_same_meaning(self.study, current):
+            return f"the same query was paid for as {id_}, before an amendment changed the columns or the data. {show}"
+        if state != "done" and self.query["query"] != query.model_dump(mode="json") | {"cost": self.query["cost"]}:
+            return f"query {id_} computes the same, and has not finished. {show}"
+        return ""
+
+
+def find_paid(versions: list[Study], query: Query, spending: Spending, org: str) -> Paid | None:
+    """The newest query that computes the same for the same share, for a reader `org`. One with a result comes first."""
+    asked = _computed(query.model_dump(mode="json"))
+    matches = [
+        Paid(each, study)
+        for study in versions
+        if study["privacy"] is not None and study["queries"]
+        for cost in [spending.cost(plan_of(study))]
+        for each in study["queries"]
+        if _computed(each["query"] or {}) == asked | {"cost": cost}
+        if org in (each["analyst"], *each["sites"]) and not each["refunded"]
+    ]
+    return min(matches, key=lambda paid: bool(paid.why_unusable(versions[0], query)), default=None)
+
+
+def why_unaffordable(study: Study, cost: int) -> str:
+    """Why the ledger would refuse this cost, and what to do; empty if it wouldn't."""
+    privacy, id_ = study["privacy"], short(study["id"])
+    if privacy is None or cost <= (left := privacy["remaining"]):
+        return ""
+    if left < privacy["limit"] - privacy["spent"]:
+        cause = "a data owner's own budget, which training jobs and other studies also use,"
+        more = "Only that owner can raise it"
+    else:
+        cause = f"the budget of study {id_}"
+        more = f"If the data owners agree to more, run: lepton study amend {id_} --epsilon EPSILON"
+    most = left * 10_000 // privacy["limit"] / 100
+    state = f"allows at most --spend {most:g}%" if most else "is spent"
+    return (
+        f"the query needs {share_text(cost / privacy['limit'])}, but {cause} {state}. Earlier results stay free, with "
+        f"`lepton stats show`. {more}"
+    )
+
+
+def _computed(fields: Mapping[str, Any]) -> dict[str, Any]:
+    kept = {name: value for name, value in fields.items() if name not in DISPLAY_FIELDS}
+    return kept | {"where": sorted(fields.get("where", ()))}
+
+
+def _has_same_meaning(earlier: Study, current: Study) -> bool:
+    """Whether amendments have at most added columns and cohorts, or changed terms such as the budget."""
+    old, new = plan_of(earlier), plan_of(current)
+    is_kept = old.columns.items() <= new.columns.items() and old.cohorts.items() <= new.cohorts.items()
+    return is_kept and old.unit == new.unit and earlier["sites"] == current["sites"]
