@@ -21,6 +21,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response, StreamingResponse
 
+from node.analytics.reports.format4.private.envelope import share_text
 from node.api import Member
 from node.api.audit_wording import display_text
 from node.api.study_text import RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, query_text
@@ -101,6 +102,7 @@ class Pages:
             loss=format_loss,
             rounds=rounds_of,
             query_text=query_text,
+            share=share_text,
             remedies=remedies_in,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )

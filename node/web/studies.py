@@ -90,6 +90,8 @@ def _describe(column: NumericColumn | CategoricalColumn, translate: Translations
     else:
         if column.date:
             yield translate("dates, only for derived columns")
+        if column.range is not None:
+            yield translate("public range {low} to {high}", low=plain(column.range[0]), high=plain(column.range[1]))
         if column.resolution is not None:
             yield translate("resolution {step}", step=plain(column.resolution))
         if column.cuts:
