@@ -22,7 +22,7 @@ _JOB_SUMMARY = (
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
-    "expires_ms amends superseded_by about"
+    "expires_ms amends superseded_by about privacy"
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
@@ -30,7 +30,7 @@ FIELDS: dict[type, str] = {
     shapes.StudySummary: _STUDY_SUMMARY,
     shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without compared_with changes",
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
-    "digest decision",
+    "digest decision cost refunded",
     shapes.JobSummary: _JOB_SUMMARY,
     shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures recipe privacy protections",
     shapes.ModelVersion: "training_round model is_result together members here contributors path",

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.analytics.data.choices import parse_choices
+from node.analytics.spec.plan import Plan
 from node.api.about import confirm_about
 from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
@@ -117,7 +118,7 @@ class Studies:
         from node.authoring.files.studyfile import read_study_file
 
         study = await run_in_thread(partial(read_study_file, Path(file)))
-        return await self._propose(await self._terms(study, None), study.about.terms, {})
+        return await self._propose(study.plan, await self._terms(study, None), study.about.terms, {})
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
@@ -156,6 +157,7 @@ class Studies:
             data: A table. One outside the member's folder is first encrypted into the vault,
                 or copied unencrypted to `data/` if the vault cannot hold it, as on macOS.
             data_set: A data set in the vault, instead of `data`. `NAME@2` selects version 2; the default is the latest.
+                A private study needs one with a privacy budget in the study's unit.
             basis: The id of the grant for another member's data set. Defaults to any valid grant.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: This site's own missing codes, each as `COLUMN=CODE`.
@@ -197,16 +199,17 @@ class Studies:
         ) as (review, submit):
             if review["problems"]:
                 raise DaemonRefused("\n".join(review["problems"]))
-            published = (
-                ("rows", f"{review['rows']:,}"),
-                ("incomplete columns", ", ".join(review["incomplete"]) or "none"),
+            published, words = (
+                _published(details, review),
+                f"Approve study {short(details['id'])} and answer its queries with your data?",
             )
-            words = f"Approve study {short(details['id'])} and answer its queries with your data?"
+            if (privacy := details.get("privacy")) and privacy["unit"]:
+                words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {short(details['id'])}?"
             allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
             notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
             question = Question(published, "your approval", words=words, notes=notes)
             if details.get("paused"):
-                words = f"Accept that risk, and resume study {short(details['id'])} without the excluded persons?"
+                words = f"{'Resume' if privacy else 'Accept that risk, and resume'} study {short(details['id'])} without the excluded persons?"
                 question = Question(words=words, notes=notes if allow_without_me else tuple(review["notes"]))
             self._session.confirm(question)
             with commenting(comment):
@@ -296,7 +299,7 @@ class Studies:
             if not changed and file is None:
                 raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
-        outcome = await self._propose(terms, base.about.terms, details.get("about", {}))
+        outcome = await self._propose(plan, terms, base.about.terms, details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
     async def refuse(self, study: str, why: str) -> Outcome:
@@ -355,13 +358,19 @@ class Studies:
         consent = studies.AllowWithout(parse_digest(study["id"], "study"))
         return await self._session.submit(studies.CONTRACT, "allow-without", consent)
 
-    async def _propose(self, terms: studies.StudyTerms, about: About | None, published: dict[str, str]) -> Outcome:
+    async def _propose(
+        self, plan: Plan, terms: studies.StudyTerms, about: About | None, published: dict[str, str]
+    ) -> Outcome:
         """`published` is the `about` of the study that the terms amend."""
+        if about is not None:
+            confirm_about(
+                self._session, {name: text for name, text in texts_of(about).items() if published.get(name) != text}
+            )
+        if plan.disclosure == "private":
+            private = studies.PrivateTerms(terms, studies.PrivacyLimit(plan.limit, plan.unit), about)
+            return await self._session.submit(studies.CONTRACT, "propose-private", private)
         if about is None:
             return await self._session.submit(studies.CONTRACT, "propose", terms)
-        confirm_about(
-            self._session, {name: text for name, text in texts_of(about).items() if published.get(name) != text}
-        )
         return await self._session.submit(studies.CONTRACT, "propose-described", studies.DescribedTerms(terms, about))
 
     async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
@@ -419,6 +428,12 @@ class Studies:
         if is_folder:
             raise InvalidArgument(f"{data} is a folder, but a study needs a table")
         session, details = self._session, await self.get(study)
+        if data and details.get("privacy"):
+            raise InvalidArgument(
+                "a private study is charged to a data set's privacy budget, and a file has none. Add and register the "
+                "file (lepton data add, lepton data register), set its budget (lepton privacy budget), and approve "
+                "with --dataset NAME"
+            )
         choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())
         id_ = parse_digest(details["id"], "study")
         with ExitStack() as stack:
@@ -436,6 +451,12 @@ class Studies:
             }
             review = await session.client.review_study(id_, file, **selection)
             yield review, partial(session.client.approve_study, id_, file, **selection)
+
+
+def _published(study: Study, review: StudyReview) -> tuple[tuple[str, str], ...]:
+    if privacy := study.get("privacy"):
+        return (("persons" if privacy["unit"] else "rows", f"{review['rows']:,}"),)
+    return ("rows", f"{review['rows']:,}"), ("incomplete columns", ", ".join(review["incomplete"]) or "none")
 
 
 def _file_of(study: Study) -> "StudyFile":

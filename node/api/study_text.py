@@ -14,7 +14,9 @@ from node.authoring.files.about_table import about_rows
 from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.common.units import counted
+from node.learning.spec.privacy import describe_unit
 from node.operator.actor import caller
+from node.operator.study_shapes import StudyPrivacy
 
 _QUERY: TypeAdapter[Query] = TypeAdapter(Query)
 _ARGUMENTS = ("variables", "row", "column", "job")
@@ -40,6 +42,12 @@ RISKS = (
 )
 """The dashboard translates these."""
 WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."
+PRIVATE_LIMITS = (
+    "The noise is added at your site, so this holds even if all other members collude or modify their software. It "
+    "doesn't cover the published count, how long your daemon takes to answer, or other uses of the same data. A person "
+    "who is also in another owner's data is protected less."
+)
+WITHOUT_PRIVATE = "The other owners may continue without you, such as after you withdraw. The guarantee still holds."
 
 
 def query_text(fields: Mapping[str, Any] | None) -> str:
@@ -91,7 +99,8 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
         ("expires", iso(study["expires_ms"])),
         ("disclosure", "exact: the analysts could compute individual values" if _is_exact(study) else ""),
-        ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan else ""),
+        ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan and plan.get("disclosure") != "private" else ""),
+        *(_privacy_rows(privacy) if (privacy := study.get("privacy")) else ()),
     ]
     return [(label, text) for label, text in rows if text]
 
@@ -103,8 +112,10 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     lines = [
         f"Your daemon will answer up to {count} queries from {', '.join(study['analysts'])} without asking. "
         f"To end that, {end}",
-        *(EXACT_RISKS if _is_exact(study) else RISKS),
     ]
+    if privacy := study.get("privacy"):
+        return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]
+    lines += EXACT_RISKS if _is_exact(study) else RISKS
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
     if len(study["owners"]) > 1 and _is_exact(study):
@@ -114,9 +125,37 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     return lines
 
 
+def _privacy_rows(privacy: StudyPrivacy) -> list[tuple[str, str]]:
+    is_capped = privacy["remaining"] < privacy["limit"] - privacy["spent"]
+    return [
+        (
+            "disclosure",
+            f"private: ε = {privacy['epsilon']:g}, δ = {privacy['delta']:g} per {describe_unit(privacy['unit'])}",
+        ),
+        ("spent", f"{privacy['spent'] / privacy['limit']:.1%} (ε = {privacy['epsilon_spent']:.3g})"),
+        ("remaining", f"{privacy['remaining_share']:.1%}" + (", limited by a data set's budget" if is_capped else "")),
+    ]
+
+
+def _guarantee(privacy: StudyPrivacy) -> list[str]:
+    unit = privacy["unit"]
+    one = "any one row" if unit is None else f"all rows with any one value of {unit}"
+    return [
+        f"All results together are differentially private, with ε = {privacy['epsilon']:g} and δ = {privacy['delta']:g}: "
+        f"noise limits what anyone can learn about {one}. The smaller ε is, the stronger the protection. "
+        + (
+            "A person with several rows is protected less."
+            if unit is None
+            else f"This protects persons only if {unit} identifies them in your data."
+        ),
+        PRIVATE_LIMITS,
+    ]
+
+
 def _is_exact(study: Study) -> bool:
     return (study["plan"] or {}).get("disclosure") == "exact"
 
 
 def _owner(study: Study, org: str) -> str:
-    return f"{org} ({counted(study['sites'][org]['rows'], 'row')})" if org in study["sites"] else org
+    noun = "person" if (privacy := study.get("privacy")) and privacy["unit"] else "row"
+    return f"{org} ({counted(study['sites'][org]['rows'], noun)})" if org in study["sites"] else org

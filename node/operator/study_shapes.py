@@ -10,11 +10,30 @@ class StudySite(TypedDict):
     """A data owner's approval of a study."""
 
     rows: int
-    """The rows of the whole data set, never of a cohort."""
+    """The rows of the whole data set, never of a cohort. In a private study with a unit, its persons."""
     incomplete: list[str]
     """The columns that have missing values at this site."""
     data_sets: list[str]
     """The registered data sets that it uses; empty for a file."""
+
+
+class StudyPrivacy(TypedDict):
+    """The guarantee of a private study, and what is left of it. Costs are μ² in millionths."""
+
+    epsilon: float
+    delta: float
+    unit: str | None
+    """The column that identifies a person; None for rows."""
+    limit: int
+    spent: int
+    """The cost of the queries of all its versions, without those that were refunded."""
+    epsilon_spent: float
+    remaining: int
+    """The largest cost that a query can have now. The budgets of the owners' data sets limit it too."""
+    remaining_share: float
+    """`remaining` as a part of `limit`."""
+    units: int
+    """The number of rows or persons of the owners that have approved."""
 
 
 class StudySummary(TypedDict):
@@ -48,6 +67,8 @@ class StudySummary(TypedDict):
     superseded_by: str | None
     about: dict[str, str]
     """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
+    privacy: StudyPrivacy | None
+    """None unless the study is private."""
 
 
 class QuerySummary(TypedDict):
@@ -76,6 +97,10 @@ class QuerySummary(TypedDict):
     """The SHA-256 of the final state, once the ledger has recorded it."""
     decision: str
     """Why the query needs this member's operator to approve or refuse it; empty if it doesn't."""
+    cost: int
+    """What a query of a private study was charged, μ² in millionths; 0 in other studies."""
+    refunded: bool
+    """Whether that was given back, because the query ended before any sum was exchanged."""
 
 
 class Study(StudySummary):

@@ -108,12 +108,14 @@ class Studies:
         await self.cluster.until_height(outcome.height, WAIT_S)
         return outcome.transaction
 
-    async def propose(self, plan=None, **changes):
+    async def propose(self, plan=None, limit=None, **changes):
+        """`limit` is what the ledger is told about a private plan."""
         plan = parse_plan(PLAN | (plan or {}))
         kinds, expires_ms = ("count", "crosstab", "glm", "table1"), self.cluster.clock.now().wall_ms + DAY_MS
         terms = studies.StudyTerms("a", "tests", self.owners, (self.analyst,), kinds, 99, expires_ms, encode_plan(plan))
         terms = replace(terms, **changes)
-        self.id = await self.submit(self.analyst, studies.CONTRACT, "propose", terms)
+        call = ("propose", terms) if limit is None else ("propose-private", studies.PrivateTerms(terms, limit))
+        self.id = await self.submit(self.analyst, studies.CONTRACT, *call)
         self.plans[self.id] = plan, terms.owners
         return self.id
 
@@ -140,7 +142,7 @@ class Studies:
         plan, owners = self.plans[study or self.id]
         version = version or version_for(protocol.in_force(self.cluster[self.analyst].up.store.state))
         payload = replace(ask(study or self.id, Analysis(plan, query, owners, version=version)), **changes)
-        return await self.submit(self.analyst, studies.CONTRACT, "ask", payload)
+        return await self.submit(self.analyst, studies.CONTRACT, payload.method, payload)
 
     async def ended(self, query):
         """The query's summary at the analyst, once it has ended at every running member."""

@@ -22,11 +22,12 @@ from node.app.folder.commitments import (
     parse_lists,
     read_record,
 )
-from node.app.folder.exclusions import require_no_retired_copy
+from node.app.folder.exclusions import require_no_retired_copy, zeroed_hints
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
 from node.base.ports import Clock, Entropy, StateReader
+from node.base.read_hints import zeroed_counts
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
@@ -202,6 +203,11 @@ class ApprovedRows:
             budgeted = {data for data in budgeted if privacy.unit_of(self._state, data) not in units}
         if budgeted:
             await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
+
+    async def excluded(self, data: str, path: Path, unit: str | None) -> int:
+        """How many rows, or persons with a unit, were excluded from this version of a data set. Raises `OSError`."""
+        rows, persons = zeroed_counts(await asyncio.to_thread(lambda: zeroed_hints(self._vault(), data, path, unit)))
+        return rows if unit is None else persons
 
     async def release(self, job: Digest) -> None:
         await asyncio.to_thread(self._release, job)

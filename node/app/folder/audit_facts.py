@@ -111,7 +111,7 @@ class Facts:
         fields |= self._subject(call)
         if name == "sharing.register" and call is not None:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
-        if name == "studies.ask" and call is not None:
+        if isinstance(call, studies.Ask):
             fields |= {"org": self.org, "question": _question(call.recipe)}
             if (validated := _validated(call.recipe)) is not None:
                 fields["data"] = self._job_data(validated).get("data")

@@ -24,6 +24,9 @@ def why_inconsistent(job: JobView) -> str | None:
     Budgets and the egress policy trust the privacy cost and unit on the ledger, while the recipe determines the noise
     and the clipping. The proposer chooses both.
     """
+    if job.study is not None:
+        # The daemon checks a query against its study.
+        return None
     spec = JobSpec.lenient(job.terms.recipe)
     settings = _effective_privacy(spec)
     problem: str | None

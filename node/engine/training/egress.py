@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from node.analytics.spec.plan import SITE
+from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.query import Query
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.base.ports import StateReader
@@ -44,7 +44,7 @@ class EgressPolicy:
     require_secure: bool = False
     """Whether jobs must use secure aggregation."""
     epsilon_max: float | None = None
-    """Each job must be (`epsilon_max`, `delta`)-differentially private."""
+    """Each job and study must be (`epsilon_max`, `delta`)-differentially private."""
     delta: float = DEFAULT_DELTA
     contributors_min: int = 1
     """The smallest allowed `minimum` of a job. The ledger finalizes no sum with fewer contributors than that."""
@@ -57,7 +57,7 @@ class EgressPolicy:
     allow_exact: bool | None = None
     """Whether studies may be exact. By default they may, unless `k_min` is set."""
     unit: str | None = None
-    """Each job must be differentially private for the persons that this column identifies."""
+    """Each job and study must be differentially private for the persons that this column identifies."""
 
     def violations(self, job: JobView) -> list[str]:
         """Describe each requirement that the job's terms don't meet."""
@@ -79,7 +79,7 @@ class EgressPolicy:
             violations.append("egress.norm_max is set, but the job's algorithm does not clip its updates")
         if self.require_secure and not job.aggregation.secure:
             violations.append("egress.require_secure is set, but the job does not use secure aggregation")
-        violations += self._privacy_violations(job)
+        violations += self._privacy_violations("job", job.privacy_cost, job.privacy_unit)
         if job.terms.minimum < self.contributors_min:
             violations.append(
                 f"egress.contributors_min is {self.contributors_min}, but the job's minimum is {job.terms.minimum}"
@@ -88,26 +88,27 @@ class EgressPolicy:
             violations.append("egress.allow_open_columns is false, but the job has columns with open = true")
         return violations
 
-    def _privacy_violations(self, job: JobView) -> Iterator[str]:
+    def _privacy_violations(self, what: str, cost: int | None, unit: str | None) -> Iterator[str]:
         if self.epsilon_max is not None:
             limit = f"egress.epsilon_max is {self.epsilon_max:g}"
-            if job.privacy_cost is None:
-                yield f"{limit}, but the job does not use differential privacy"
-            elif job.privacy_cost > cost_of(self.epsilon_max, self.delta):
+            if cost is None:
+                yield f"{limit}, but the {what} does not use differential privacy"
+            elif cost > cost_of(self.epsilon_max, self.delta):
                 # Costs don't depend on δ, so a job cannot hide a weak guarantee behind a large δ.
-                yield f"{limit}, but the job has ε = {epsilon_of(job.privacy_cost, self.delta):g} at δ = {self.delta:g}"
+                yield f"{limit}, but the {what} has ε = {epsilon_of(cost, self.delta):g} at δ = {self.delta:g}"
         if self.unit is not None:
-            if job.privacy_cost is None:
-                yield f"egress.unit is {self.unit}, but the job does not use differential privacy"
-            elif job.privacy_unit != self.unit:
-                yield f"egress.unit is {self.unit}, but the job's ε is per {describe_unit(job.privacy_unit)}"
+            if cost is None:
+                yield f"egress.unit is {self.unit}, but the {what} does not use differential privacy"
+            elif unit != self.unit:
+                yield f"egress.unit is {self.unit}, but the {what}'s ε is per {describe_unit(unit)}"
 
-    def study_violations(self, k: int, sites: int, values: int = 0, *, is_exact: bool = False) -> list[str]:
+    def study_violations(self, plan: Plan, sites: int, values: int = 0) -> list[str]:
         """Describe each requirement that a study with this many data owners, or a query with sums of `values`, fails.
 
         `norm_max` is in a model's units, and a plan lists all levels, so two of the settings don't concern studies.
+        A private study has no k.
         """
-        violations = []
+        violations, is_exact, is_private = [], plan.disclosure == "exact", plan.disclosure == "private"
         if is_exact and self.allow_exact is False:
             violations.append("egress.allow_exact is false, but the study is exact")
         if is_exact and self.allow_exact is None and self.k_min > 1:
@@ -115,8 +116,8 @@ class EgressPolicy:
                 f"egress.k_min is {self.k_min}, but the analysts of an exact study could compute individual values "
                 "(to accept that, set egress.allow_exact = true)"
             )
-        if k < self.k_min:
-            violations.append(f"egress.k_min is {self.k_min}, but the study has k = {k}")
+        if plan.k < self.k_min and not is_private:
+            violations.append(f"egress.k_min is {self.k_min}, but the study has k = {plan.k}")
         if self.values_max is not None and values > self.values_max:
             violations.append(f"egress.values_max is {self.values_max:,}, but the query's sums have {values:,} values")
         if self.require_secure and sites < MASKING_SITES_MIN:
@@ -124,10 +125,7 @@ class EgressPolicy:
                 f"egress.require_secure is set, but masks hide a site's sums only among {MASKING_SITES_MIN} or more "
                 f"data owners, and the study has {sites}"
             )
-        if self.epsilon_max is not None:
-            violations.append("egress.epsilon_max is set, but queries do not use differential privacy")
-        if self.unit is not None:
-            violations.append("egress.unit is set, but queries do not use differential privacy")
+        violations += self._privacy_violations("study", plan.limit if is_private else None, plan.unit)
         if sites < self.contributors_min:
             violations.append(
                 f"egress.contributors_min is {self.contributors_min}, but the study's data owners number {sites}"

@@ -130,10 +130,13 @@ def audited_payload(transaction: Transaction, receipt: Receipt) -> Any:
     body = transaction.body
     payload = payload_of(body.contract, body.method, body.payload)
     is_unknown = receipt.code in ("unknown-method", "unknown-contract")
-    if is_unknown and isinstance(payload, privacy.SetPersonBudget | studies.AllowWithout | studies.DescribedTerms):
+    proposals = studies.DescribedTerms | studies.PrivateTerms
+    if is_unknown and isinstance(
+        payload, privacy.SetPersonBudget | studies.AllowWithout | studies.AskPrivate | proposals
+    ):
         # Before its protocol version, the method is unknown, and releases without it must derive the same audit.
         return None
-    if isinstance(payload, studies.DescribedTerms):
+    if isinstance(payload, proposals):
         return payload.terms
     return payload.budget if isinstance(payload, privacy.SetPersonBudget) else payload
 

@@ -1,4 +1,4 @@
-"""Privacy budgets: an owner's limit on what all training jobs together may reveal about a row or a person.
+"""Privacy budgets: an owner's limit on what all training jobs and queries together may reveal about a row or a person.
 
 Amounts are Gaussian DP costs, μ² in millionths, which add up exactly (`node.ml.accounting`). All versions and
 grantees of a data set share its budget. The `training` contract calls `charge`, `refund` and `settle`. A budget
@@ -132,6 +132,12 @@ def spent(ledger: Readable, data: str) -> int:
     return View(ledger, NAME).load(int, f"spent/{data}") or 0
 
 
+def remaining(ledger: Readable, data: str) -> int:
+    """The largest cost that a data set's budget still allows; 0 without a budget."""
+    current = budget(ledger, data)
+    return 0 if current is None else current.limit - spent(ledger, data)
+
+
 def unit_of(ledger: Readable, data: str) -> str | None:
     """The unit of a data set's budget or, if that was removed, of what is spent. None for rows, or without either."""
     entries = View(ledger, NAME)
@@ -203,7 +209,6 @@ def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | 
 
     Participants that use the same data set pay separately, because each of them releases its own noisy updates.
     """
-    privacy = context.acting_on(NAME)
     for data in data_sets:
         if budget(context.ledger, data) is None:
             continue
@@ -213,15 +218,20 @@ def charge(context: Context, data_sets: Sequence[str], job: Digest, cost: int | 
         if refusal := why_not_charged(context.ledger, data, cost, unit):
             raise Rejected(*refusal)
         assert cost is not None, "a job without a cost was refused"
-        record = Charge(data, job, context.org, cost)
-        privacy.store(_charge_key(data, job, context.org), record)
-        privacy.store(f"spent/{data}", spent(context.ledger, data) + cost)
-        privacy.enlist(data, f"{job.hex()}/{context.org}")
-        privacy.emit("charged", encode(record))
+        add_charge(context, Charge(data, job, context.org, cost))
+
+
+def add_charge(context: Context, record: Charge) -> None:
+    """Record a charge that `why_not_charged` allows."""
+    privacy = context.acting_on(NAME)
+    privacy.store(_charge_key(record.data, record.job, record.org), record)
+    privacy.store(f"spent/{record.data}", spent(context.ledger, record.data) + record.cost)
+    privacy.enlist(record.data, f"{record.job.hex()}/{record.org}")
+    privacy.emit("charged", encode(record))
 
 
 def refund(context: Context, data_sets: Sequence[str], job: Digest, org: OrgId) -> None:
-    """Undo a participant's charges, if any. Only for a job that never started, and so revealed nothing."""
+    """Undo a participant's charges, if any. Only for a job or query that revealed nothing."""
     privacy = context.acting_on(NAME)
     for data in data_sets:
         if (record := charge_of(context.ledger, data, job, org)) is not None:

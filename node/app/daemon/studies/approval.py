@@ -31,6 +31,7 @@ from node.app.daemon.studies.amendments import (
     unrecorded_versions,
     why_omissions_unclear,
 )
+from node.app.daemon.studies.charges import budget_notes
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import (
     EXPOSURE,
@@ -329,22 +330,38 @@ class StudyApprovals:
             "problems": [],
         }
         purpose, time_ms = study.terms.purpose, head(self._state).time_ms
-        refusal = studies.why_not_used(self._state, chosen.used, self._org, purpose, time_ms=time_ms)
+        refusal = studies.why_not_used(self._state, chosen.used, self._org, purpose, study.privacy, time_ms=time_ms)
+        if study.privacy is not None:
+            refusal = refusal or studies.why_shared(chosen.used, study.approvals)
         why = self._data.why_not(study) or (refusal and refusal.reason)
         if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
         try:
-            loaded, history = await self._data.review(study, path, stored)
+            loaded, history = await self._data.review(study, path, stored, chosen.used)
         except AnalyticsError as error:
             return review | {"problems": [str(error), *unaccepted]}, stored
+        if study.privacy is not None:
+            # Counting the excluded ones keeps their number out of what is published.
+            units = loaded.rows + await self._rows.excluded(chosen.name, path, study.privacy.unit)
+            warnings = self._data.consent.level_warnings(study, (chosen.name, sha256))
+            notes = (
+                *chosen.notes,
+                *loaded.notes,
+                *warnings,
+                *budget_notes(self._state, study, chosen.name),
+                *self._change_notes(study),
+            )
+            return review | {"rows": units, "notes": list(notes), "problems": list(loaded.problems)}, replace(
+                stored, notes=(*chosen.notes, *loaded.notes, *warnings)
+            )
         problems, warnings = await self._check_versions(study, chosen, path, stored)
         problems += self._data.why_not_added(loaded.levels)
         if unaccepted and loaded.levels:
             added = "; ".join(f"{name}: {listed(own)}" for name, own in loaded.levels.items())
             unaccepted.append(f"Approving also adds your levels to the plan, which all members can read ({added})")
-        warnings += self._data.consent.exact_warnings(study, (chosen.name, sha256))
+        warnings += self._data.consent.level_warnings(study, (chosen.name, sha256))
         if not is_exact:
             warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
         # A long list of changes must not hide the warnings.

@@ -86,13 +86,13 @@ class StudyCalls:
     async def approve_query(self, query: bytes) -> Outcome:
         study, job = self._query(query.hex())
         if not is_awaited(job, self.org):
-            state = query_summary(study, job, self.org)["state"]
+            state = query_summary(self.state, study, job, self.org)["state"]
             raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")
         if (why := await self.agent.why_refused(study, job)) is not None:
             cause = self.data.errors.get(study.id, why) if why == DATA_UNUSABLE else why
             raise OperatorRefusal(f"cannot approve the query: {cause}")
         title = titled("query", job.id, f"{job.name} in {study.terms.name}")
-        asked = json.dumps(query_summary(study, job, self.org)["query"], ensure_ascii=False)
+        asked = json.dumps(query_summary(self.state, study, job, self.org)["query"], ensure_ascii=False)
         terms = (("asked by", job.proposer), ("query", asked))
         try:
             self.sign_off.require(Decision(kind="query", subject=job.id.hex(), title=title, terms=terms))
@@ -108,7 +108,7 @@ class StudyCalls:
         if self.org not in (readers := sorted({job.proposer, *job.terms.participants})):
             raise OperatorRefusal(f"only the query's analyst and data owners get its result: {', '.join(readers)}")
         if job.state is not JobState.DONE or job.model is None:
-            state = query_summary(study, job, self.org)["state"]
+            state = query_summary(self.state, study, job, self.org)["state"]
             raise OperatorRefusal(
                 f"the query has no result: it is {state}" + (f" ({job.reason})" if job.reason else "")
             )
@@ -135,7 +135,7 @@ class StudyCalls:
         return {
             **self._summary(found),
             "plan": plan_fields(found),
-            "queries": [query_summary(found, query, self.org) for query in queries],
+            "queries": [query_summary(state, found, query, self.org) for query in queries],
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
             "compared_with": None if earlier is None else earlier.id.hex(),
@@ -143,10 +143,10 @@ class StudyCalls:
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
-        return {**study_summary(study, self._now_ms()), "paused": self.data.is_paused(study)}
+        return {**study_summary(self.state, study, self._now_ms()), "paused": self.data.is_paused(study)}
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
-        return query_summary(*self._query(query), self.org)
+        return query_summary(state, *self._query(query), self.org)
 
     def _notes(self, study: StudyView) -> list[str]:
         if self.org not in study.terms.owners:

@@ -28,6 +28,7 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
         return str(error)
     kind, orgs = asked.kind, terms.owners
     expected = JobTerms(kind, terms.purpose, orgs, computation.rounds_max, len(orgs), query.terms.recipe, exponent=0)
+    privacy = () if study.privacy is None else (asked.cost, study.privacy.unit)
     version = version_for(query.protocol)
     conditions = [
         (
@@ -39,7 +40,11 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
         (query.proposer in terms.analysts, f"{query.proposer} is not an analyst of the study."),
         (study.asked <= terms.quota, "The study has used its quota."),
         (
-            query.terms == expected and query.options == exact_options(len(orgs), study.id),
+            (query.privacy_cost or 0) == asked.cost,
+            f"It declares a privacy cost of {query.privacy_cost or 0}, but its recipe spends {asked.cost}.",
+        ),
+        (
+            query.terms == expected and query.options == exact_options(len(orgs), study.id, *privacy),
             f"Its terms are not those of its query, which is named {kind} and has {computation.rounds_max} rounds.",
         ),
         (twin_of(state, query.id) is None, "Its id begins like that of another job. Ask again."),

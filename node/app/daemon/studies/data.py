@@ -18,6 +18,7 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.app.daemon.studies.charges import why_other_limit, why_unpaid
 from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
@@ -31,7 +32,7 @@ from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training import JobView, Used
 from node.ledger.system import later_ms
 from node.ml.ports import LearnerError
 
@@ -90,16 +91,20 @@ class StudyData:
             return str(error)
         if too_new := plan.why_too_new(protocol.in_force(self._state)):
             return too_new
-        sites, is_exact = len(study.terms.owners), plan.disclosure == "exact"
-        if violations := self._egress.study_violations(plan.k, sites, values, is_exact=is_exact):
+        if inconsistent := why_other_limit(study):
+            return inconsistent
+        if violations := self._egress.study_violations(plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
         if self.is_paused(study):
             return PAUSED
         approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
-        if approval is not None and (why := self.consent.why_not_queried(study)):
+        if approval is None:
+            return None
+        if why := self.consent.why_not_queried(study):
             return why
-        used = () if approval is None else approval.used
-        refusal = studies.why_not_used(self._state, used, self._org, study.terms.purpose, time_ms=now_ms)
+        refusal = studies.why_not_used(
+            self._state, approval.used, self._org, study.terms.purpose, study.privacy, time_ms=now_ms
+        )
         return None if refusal is None else refusal.reason
 
     def is_paused(self, study: StudyView) -> bool:
@@ -116,7 +121,7 @@ class StudyData:
             return f"It no longer uses the data that it approved for job {asked.job[:16]}. Train a new model."
         is_uncounted = computation.has_groups and recipe_version(recipe) == 1
         violation = self._egress.query_violation(asked, has_uncounted_groups=is_uncounted)
-        return self.why_not(study, computation.length) or violation
+        return self.why_not(study, computation.length) or violation or why_unpaid(self._state, study, query, self._org)
 
     @property
     def sites_min(self) -> int:
@@ -135,9 +140,11 @@ class StudyData:
         """The choices of this member's approval on the ledger. Blocking."""
         return self._records.choices(study.id, self._approved(study))
 
-    async def review(self, study: StudyView, path: Path, choices: StudyChoices) -> tuple[Loaded, History]:
-        """Check a table against the study's plan, and against the earlier queries on it."""
-        await self._require_no_budget(path)
+    async def review(
+        self, study: StudyView, path: Path, choices: StudyChoices, used: Sequence[Used]
+    ) -> tuple[Loaded, History]:
+        """Check a table against the study's plan, and against the earlier queries on it. `used` is its data set."""
+        await self._require_no_bypass(study, path, used)
         history = await asyncio.to_thread(self._records.history, choices.sha256)
         request = Load(table=_table(study, path, choices), again=True)
         async with self._worker(study.id) as worker:
@@ -150,7 +157,7 @@ class StudyData:
             return (await worker.request(request, [encoded_plan_of(study)], Compared))[0]
 
     async def verify(self, study: StudyView) -> None:
-        """Check that the approved data is unchanged and has no privacy budget."""
+        """Check that the approved data is unchanged, and has no privacy budget that the study would bypass."""
         async with self._using(study):
             pass
 
@@ -282,12 +289,15 @@ class StudyData:
             path, implied = await self._rows.study_table(study.id, self._approved(study))
         except LearnerError as error:
             raise AnalyticsError(str(error)) from error
-        await self._require_no_budget(path)
+        approval = study.approval_of(self._org)
+        await self._require_no_bypass(study, path, () if approval is None else approval.used)
         return _table(study, path, replace(choices, read_as=(*choices.read_as, *implied)))
 
-    async def _require_no_budget(self, path: Path) -> None:
+    async def _require_no_bypass(self, study: StudyView, path: Path, used: Sequence[Used]) -> None:
+        charged = [] if study.privacy is None else [dataset.data for dataset in used]
+        advice = "its unit is not the study's" if charged else "the study is not differentially private"
         try:
-            await self._rows.require_no_bypass(path, (), "statistics are not differentially private, so use other data")
+            await self._rows.require_no_bypass(path, charged, f"{advice}, so use other data")
         except LearnerError as error:
             raise AnalyticsError(str(error)) from error
 

@@ -11,13 +11,17 @@ from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Answered, read_outcome
 from node.analytics.sums.vetoes import explain_veto
+from node.app.daemon.studies.charges import limit_of
 from node.app.daemon.studies.checks import is_awaited, needs_person
+from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts import privacy, studies
 from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import Ending, JobState, JobView, awaited
-from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudySummary
+from node.ml.accounting import epsilon_of
+from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySummary
 
 _STATES: Final[Mapping[JobState, QueryState]] = {
     JobState.PROPOSED: "waiting",
@@ -30,7 +34,7 @@ _STATES: Final[Mapping[JobState, QueryState]] = {
 }
 
 
-def study_summary(study: StudyView, now_ms: int) -> StudySummary:
+def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySummary:
     """A study without its plan and queries."""
     terms, is_open = study.terms, study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
     is_expired = is_open and study.is_expired(now_ms)
@@ -61,6 +65,29 @@ def study_summary(study: StudyView, now_ms: int) -> StudySummary:
         "amends": None if terms.amends is None else terms.amends.hex(),
         "about": texts_of(study.about),
         "superseded_by": None if study.successor is None else study.successor.hex(),
+        "privacy": _privacy(state, study),
+    }
+
+
+def _privacy(state: StateReader, study: StudyView) -> StudyPrivacy | None:
+    """None also if the ledger's limit is not the plan's. No owner approves such a study."""
+    try:
+        plan = plan_of(study)
+    except AnalyticsError:
+        return None
+    if plan.epsilon is None or study.privacy != limit_of(plan):
+        return None
+    remaining = studies.remaining(state, study)
+    return {
+        "epsilon": plan.epsilon,
+        "delta": plan.delta,
+        "unit": plan.unit,
+        "limit": plan.limit,
+        "spent": study.spent,
+        "epsilon_spent": epsilon_of(study.spent, plan.delta),
+        "remaining": remaining,
+        "remaining_share": remaining / plan.limit,
+        "units": sum(approval.rows for approval in study.approvals),
     }
 
 
@@ -72,13 +99,15 @@ def plan_fields(study: StudyView) -> dict[str, Any] | None:
         return None
 
 
-def query_summary(study: StudyView, query: JobView, org: OrgId) -> QuerySummary:
+def query_summary(state: StateReader, study: StudyView, query: JobView, org: OrgId) -> QuerySummary:
     """A query, as the member `org` sees it."""
-    fields, rule, advice = None, next((left.why for left in query.left_out if left.why in tuple(Rule)), None), ""
+    fields, rule, advice = None, None, ""
+    if study.privacy is None:
+        rule = next((left.why for left in query.left_out if left.why in tuple(Rule)), None)
     with suppress(AnalyticsError):
         asked = decode_recipe(query.terms.recipe)
         fields = asked.model_dump(mode="json")
-        if rule is not None:
+        if rule is not None and plan_of(study).disclosure != "private":
             advice = explain_veto(procedure_for(Analysis(plan_of(study), asked, study.terms.owners)), Rule(rule))
     waiting = [other for other in query.terms.participants if is_awaited(query, other)]
     return {
@@ -99,7 +128,15 @@ def query_summary(study: StudyView, query: JobView, org: OrgId) -> QuerySummary:
         "decision": (
             f"The study does not approve {query.name} queries automatically." if needs_person(study, query, org) else ""
         ),
+        "cost": query.privacy_cost or 0,
+        "refunded": query.privacy_cost is not None and not _is_charged(state, query),
     }
+
+
+def _is_charged(state: StateReader, query: JobView) -> bool:
+    return any(
+        privacy.charge_of(state, used.data, query.id, owner.org) for owner in query.expected for used in owner.used
+    )
 
 
 def query_result(study: StudyView, query: JobView, file: bytes) -> QueryResult:

@@ -60,19 +60,24 @@ class OwnerConsent:
         )
         return [warning] if earlier else []
 
-    def exact_warnings(self, study: StudyView, table: Table) -> list[str]:
-        """Name the studies of this table at the other level of disclosure, whose results an analyst could compare."""
+    def level_warnings(self, study: StudyView, table: Table) -> list[str]:
+        """Name the studies of this table at another level of disclosure, whose results an analyst could compare."""
         level = plan_of(study).disclosure
         others = [
             other.id.hex()[:8]
             for other in self._others(study)
             if (other.asked or self._is_rival(other, study)) and plan_of(other).disclosure != level
-            if self._uses(other, table)
+            if other.privacy is None and self._uses(other, table)
         ]
         warning = (
             f"WARNING: this table is also in {'guarded' if level == 'exact' else 'exact'} studies "
             f"({', '.join(others)}). The rules of a guarded study don't protect it from anyone who gets exact results"
         )
+        if level == "private":
+            warning = (
+                f"WARNING: this table is also in studies that are not private ({', '.join(others)}). The guarantee "
+                "doesn't cover their results"
+            )
         return [warning] if others else []
 
     def _why_not(self, study: StudyView, table: Table | None, others: list[StudyView]) -> str | None:

@@ -57,12 +57,12 @@ class Resumptions:
             raise OperatorRefusal("the study is no longer paused")
         self._require_possible(study, options, name)
         before = await asyncio.to_thread(self.data.choices, study)
-        selection, sha256, notes = await asyncio.to_thread(self._successor, study.id, approval.data, name, before)
+        selection, sha256, notes = await asyncio.to_thread(self._successor, study, approval.data, name, before)
         choices = replace(before, sha256=sha256)
         await self.data.evict(study.id)
         try:
             path, read_as = await self.rows.choose(study.id, selection), (*choices.read_as, *selection.read_as)
-            loaded, _ = await self.data.review(study, path, replace(choices, read_as=read_as))
+            loaded, _ = await self.data.review(study, path, replace(choices, read_as=read_as), approval.used)
         finally:
             await self.data.evict(study.id)
             await self.rows.release(study.id)
@@ -78,12 +78,14 @@ class Resumptions:
         ]
         # With fewer rows, a derived column may single out some.
         notes += loaded.problems
+        # To a private study, excluded persons are zeroed, which its guarantee covers.
+        risks = [EXPOSURE] if study.privacy is None else []
         if sign_off is not None:
             if problems:
                 raise OperatorRefusal("\n".join(problems))
             title = f"resuming {titled('study', study.id, study.terms.name)}"
             decision = data_decision("resume", study.id, title, selection, b"", (), sha256, {})
-            sign_off.require(decision, (EXPOSURE, *notes, *loaded.notes))
+            sign_off.require(decision, (*risks, *notes, *loaded.notes))
             sign_off.first_approvals.remove(decision)
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
             await asyncio.to_thread(lambda: AuditTrail(self.folder).require("study-resumed", actor=..., **fields))
@@ -99,7 +101,7 @@ class Resumptions:
             "incomplete": sorted(loaded.incomplete),
             "levels": {},
             "vetoes": {cohort: rule.value for cohort, rule in loaded.vetoes.items()},
-            "notes": [EXPOSURE, *notes, *loaded.notes],
+            "notes": [*risks, *notes, *loaded.notes],
             "problems": problems,
         }
 
@@ -121,7 +123,7 @@ class Resumptions:
                 )
 
     def _successor(
-        self, study: Digest, approved: Digest, name: str, before: StudyChoices
+        self, study: StudyView, approved: Digest, name: str, before: StudyChoices
     ) -> tuple[SelectedDataSet, Digest, list[str]]:
         """The study's own table without the persons if that is in the vault, or else the latest version. Blocking."""
         vault = self.vault()
@@ -135,15 +137,15 @@ class Resumptions:
         vault.require_usable(version)
         if _sheets(before.read_as) != _sheets(exclusions.read_as):
             raise OperatorRefusal(
-                f"the study reads another sheet than the exclusion did; amend study {study.hex()[:8]}"
+                f"the study reads another sheet than the exclusion did; amend study {study.id.hex()[:8]}"
             )
         notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]
-        if not is_exact:
+        if not is_exact and study.privacy is None:
             notes.append(
                 "WARNING: that version also has other changes than the exclusion. Comparing results reveals the sums "
                 "of all rows that differ, and their values if they are few"
             )
-        earlier = read_selection(self.folder.approvals, study, approved)
+        earlier = read_selection(self.folder.approvals, study.id, approved)
         read_as = () if earlier is None else earlier.read_as
         return (
             SelectedDataSet(version.data, version.number, version.root, read_as=read_as),

@@ -5,6 +5,9 @@ each group has rows at several sites. The state's header records the strictest d
 
 Every member can read a state's digest, and could guess its few counts. So the header has a salt, to which each site
 contributes in round 0. The final state has only a hash of it: its readers must not be able to guess the earlier states.
+
+A private query has no such demands. Each computation of its words draws new noise, so they are computed only for the
+update that the engine stores before it commits, and serves only under that commitment.
 """
 
 import re
@@ -143,6 +146,8 @@ class Statistics(Algorithm):
         raise LearnerError("A query uses the data with which its study was approved.")
 
     async def summarize(self, site: Site) -> bytes:
+        if self._is_private:
+            return site.secret("salt")
         with _as_learner_error():
             sites = self._sites_line(self._rows.sites_min)
             return site.secret("salt") + sites + (OWN_CELLS if await self._rows.begin(self._study) else b"")
@@ -154,6 +159,8 @@ class Statistics(Algorithm):
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
         own_cells = self._study.owners_changed or any(blob.endswith(OWN_CELLS) for blob in statistics.values())
         header = salt_line(*(statistics[org] for org in sorted(statistics)))
+        if self._is_private:
+            return Initial(_state(Transcript(), header), self._length)
         header += self._sites_line(max(int(_demands(blob[SECRET_BYTES:])[1] or 1) for blob in statistics.values()))
         if self._version >= 2 and has_version_1_tables(self._ledger, self._study, self.job):
             header += BY_COUNTS
@@ -171,7 +178,7 @@ class Statistics(Algorithm):
 
     async def before_advance(self, state: State) -> None:
         assert isinstance(state, _State)
-        if not state.sent:
+        if not state.sent and not self._is_private:
             # The flags and counts don't depend on the secret, and these words are never sent.
             try:
                 await self._compute(state, bytes(SECRET_BYTES))
@@ -186,7 +193,8 @@ class Statistics(Algorithm):
         with _as_learner_error():
             computation = computation_of(self._study, self.job, own_cells=own_cells, safeguards=safeguards)
             transcript, words = computation.open(bytes(state.body)), total.values()
-            if not computation.includes(transcript, words, state.sent[0]):
+            # A noisy sum has no flags or counts, and whether a site left would depend on its noise.
+            if not self._is_private and not computation.includes(transcript, words, state.sent[0]):
                 raise LearnerError(
                     "The sum lacks this member's flags or counts, so another owner runs modified software. "
                     "Withdraw from the study unless the owners can explain it."
@@ -206,6 +214,10 @@ class Statistics(Algorithm):
         assert isinstance(state, _State)
         study, file, (own_cells, safeguards) = self._study, bytes(state.body), _agreed(state.header)
         with _as_learner_error():
+            if self._is_private:
+                return await self._rows.contribute(
+                    study, self.job, file, secret, own_cells=False, safeguards=NO_SAFEGUARDS
+                )
             transcript = decode_state(file)
             totals = transcript.totals if isinstance(transcript, Transcript) else ()
             # The others don't count sites for this member if the version is 1, or its policy has changed.
@@ -224,6 +236,10 @@ class Statistics(Algorithm):
 
     def _sites_line(self, sites_min: int) -> bytes:
         return b"sites %d\n" % sites_min if self._version >= 2 and sites_min > 1 else b""
+
+    @property
+    def _is_private(self) -> bool:
+        return self._study.privacy is not None
 
     @cached_property
     def _version(self) -> int:

@@ -11,6 +11,8 @@ key                             value
 ``study/<id>``                  `Study`: terms, state, who approved, queries so far
 ``plan/<id>``                   the plan's bytes
 ``about/<id>``                  `About`, if the proposal has one
+``private/<id>``                `PrivateStudy`, if it is one: see `budgets`
+``repeats/<id>/<org>/<hash>``   how often an analyst has asked a private recipe
 ``approval/<id>/<org>``         `Approval`
 ``consents/<id>``               `Consents`, under the id of the first version
 ``listed/all/...``              studies, newest first: `Context.enlist`
@@ -18,19 +20,22 @@ key                             value
 ``listed/queries-<id>/...``     a study's queries
 ==============================  ====================================================
 
-Refusals: already, bad-about, bad-analysts, bad-expiry, bad-incomplete, bad-kinds, bad-name, bad-owners, bad-plan,
-bad-purpose, bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-used, ended, expired, has-budget, no-basis,
-no-consent, not-analyst, not-approved, not-member, not-owner, not-participant, not-usable, owner-left, owner-omitted,
-purpose-outside, quota-spent, superseded, too-many-amendments, too-many-queries, unknown-data, unknown-study.
+Refusals: already, asked-before, bad-about, bad-analysts, bad-cost, bad-expiry, bad-incomplete, bad-kinds, bad-limit,
+bad-name, bad-owners, bad-plan, bad-purpose, bad-quota, bad-reason, bad-recipe, bad-rounds, bad-rows, bad-unit,
+bad-used, below-spent, ended, expired, has-budget, key-withheld, no-basis, no-budget, no-consent, not-analyst,
+not-approved, not-member, not-owner, not-participant, not-private, not-usable, other-unit, over-budget, over-limit,
+owner-left, owner-omitted, purpose-outside, quota-spent, same-data, spent-in-other-unit, superseded,
+too-many-amendments, too-many-queries, unknown-data, unknown-study.
 """
 
 from dataclasses import replace
 
 from node.base.types import ZERO_DIGEST, OrgId
-from node.ledger.contracts import training
+from node.ledger.contracts import privacy, sharing, training
 from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.agreements import TERM_MS_MAX
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
+from node.ledger.contracts.studies.budgets import remaining, why_shared
 from node.ledger.contracts.studies.methods import (
     add_levels,
     allow_without,
@@ -38,6 +43,7 @@ from node.ledger.contracts.studies.methods import (
     ask,
     propose,
     propose_described,
+    propose_private,
     refuse,
     withdraw,
 )
@@ -60,7 +66,10 @@ from node.ledger.contracts.studies.types import (
     Approval,
     Approve,
     Ask,
+    AskPrivate,
     DescribedTerms,
+    PrivacyLimit,
+    PrivateTerms,
     Refuse,
     StudyEvent,
     StudyState,
@@ -74,6 +83,7 @@ from node.ledger.contracts.studies.validation import (
     why_not_terms,
     why_not_used,
 )
+from node.ledger.contracts.training.query_charges import PRIVATE_QUERIES_SINCE
 
 
 def _examples() -> Examples:
@@ -94,6 +104,18 @@ def _examples() -> Examples:
     yield Call("ada", "allow-without", AllowWithout(ended))
     described = yield Call("dot", "propose-described", DescribedTerms(terms, About("office", description="a\nb")))
     yield Call("ada", "add-levels", AddLevels(described, (("stage", "IV"),)))
+    private = yield Call("cid", "propose-private", PrivateTerms(terms, PrivacyLimit(1_000, None)))
+    for org in owners:
+        used = training.Used(f"{org}/registry", 1, None)
+        yield Call(org, "register", sharing.Register("registry", ZERO_DIGEST), sharing.SHARING)
+        yield Call(org, "set-budget", privacy.SetBudget(used.data, 2_000, "1e-05"), privacy.PRIVACY)
+        yield Call(org, "approve", Approve(private, ZERO_DIGEST, 10, (used,)))
+    refunded = yield Call("cid", "ask-private", AskPrivate(private, "count", 1, b"{}", 600))
+    yield Call("cid", "end-query", training.EndQuery(refunded), training.TRAINING)
+    yield Call("cid", "ask-private", AskPrivate(private, "count", 1, b"{}", 600, repeats=1))
+    yield Call(
+        "ada", "propose-private", PrivateTerms(replace(terms, amends=private), PrivacyLimit(600, None), About("x"))
+    )
 
 
 STUDIES = Contract(
@@ -101,12 +123,14 @@ STUDIES = Contract(
     {
         "propose": Method(StudyTerms, propose, since=STUDIES_SINCE),
         "propose-described": Method(DescribedTerms, propose_described, since=ABOUT_SINCE),
+        "propose-private": Method(PrivateTerms, propose_private, since=PRIVATE_QUERIES_SINCE),
         "approve": Method(Approve, approve, since=STUDIES_SINCE),
         "add-levels": Method(AddLevels, add_levels, since=CONSENT_SINCE),
         "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
         "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
         "allow-without": Method(AllowWithout, allow_without, since=CONSENT_SINCE),
-        "ask": Method(Ask, ask, since=STUDIES_SINCE),
+        Ask.method: Method(Ask, ask, since=STUDIES_SINCE),
+        AskPrivate.method: Method(AskPrivate, ask, since=PRIVATE_QUERIES_SINCE),
     },
     ids={"study": "study/"},
     examples=_examples,
@@ -124,7 +148,10 @@ __all__ = [
     "Approval",
     "Approve",
     "Ask",
+    "AskPrivate",
     "DescribedTerms",
+    "PrivacyLimit",
+    "PrivateTerms",
     "Refuse",
     "StudyEvent",
     "StudyState",
@@ -135,10 +162,12 @@ __all__ = [
     "consent_needed",
     "newest_studies",
     "queries",
+    "remaining",
     "studies_of",
     "study",
     "why_not_amended",
     "why_not_asked",
     "why_not_terms",
     "why_not_used",
+    "why_shared",
 ]

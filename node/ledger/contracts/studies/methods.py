@@ -7,6 +7,7 @@ from node.base.types import Digest
 from node.ledger.contracts import training
 from node.ledger.contracts.about import why_not_about
 from node.ledger.contracts.contract import Context, Rejected, is_text, require_reason
+from node.ledger.contracts.studies.budgets import why_not_limit, why_not_paid, why_shared
 from node.ledger.contracts.studies.store import (
     about_key,
     ancestors,
@@ -19,6 +20,9 @@ from node.ledger.contracts.studies.store import (
     is_exact,
     levels_key,
     plan_key,
+    private_key,
+    private_study,
+    repeats_key,
     study_key,
 )
 from node.ledger.contracts.studies.types import (
@@ -31,8 +35,11 @@ from node.ledger.contracts.studies.types import (
     Approval,
     Approve,
     Ask,
+    AskPrivate,
     Consents,
     DescribedTerms,
+    PrivateStudy,
+    PrivateTerms,
     Refuse,
     Study,
     StudyEvent,
@@ -51,10 +58,13 @@ from node.ledger.contracts.studies.validation import (
 )
 from node.ledger.contracts.training.data_rights import CHARGED_MAX, PERMISSION_CHECK_STEPS, check_used
 from node.ledger.contracts.training.queries import end_queries, open_query
+from node.ledger.contracts.training.query_charges import QueryCost
 from node.ledger.contracts.training.types import ROWS_MAX
 
 RECORD_STEPS = 1_000
 """Steps charged for reading an earlier study or an approval."""
+CHARGE_STEPS = 2_000
+"""Steps charged for an owner's charge and its possible refund."""
 
 
 def propose(context: Context, terms: StudyTerms) -> None:
@@ -83,6 +93,18 @@ def propose_described(context: Context, call: DescribedTerms) -> None:
     context.store(about_key(context.transaction), call.about)
 
 
+def propose_private(context: Context, call: PrivateTerms) -> None:
+    """Propose a private study, or an amendment that is one. What earlier versions spent counts against its limit."""
+    if call.about is None:
+        propose(context, call.terms)
+    else:
+        propose_described(context, DescribedTerms(call.terms, call.about))
+    private = PrivateStudy(call.privacy, [context.transaction, *ancestors(context, call.terms)][-1])
+    if refusal := why_not_limit(context, private):
+        raise Rejected(*refusal)
+    context.store(private_key(context.transaction), private)
+
+
 def add_levels(context: Context, call: AddLevels) -> None:
     """Name the levels that an owner's approval will add. It replaces the owner's earlier call."""
     _load_unanswered(context, call.study)
@@ -103,10 +125,13 @@ def approve(context: Context, call: Approve) -> None:
         raise Rejected(
             "bad-incomplete", f"List at most {INCOMPLETE_MAX} incomplete columns, each once, in ascending order."
         )
-    purpose = record.terms.purpose
+    purpose, private = record.terms.purpose, private_study(context, call.study)
     check_used(context, call.used, purpose)
-    if refusal := why_not_used(context.ledger, call.used, context.org, purpose, time_ms=context.time_ms):
+    limit = None if private is None else private.privacy
+    if refusal := why_not_used(context.ledger, call.used, context.org, purpose, limit, time_ms=context.time_ms):
         raise Rejected(*refusal)
+    if private is not None:
+        _check_private_approval(context, call, record, private)
     approval = Approval(context.org, call.data, call.rows, call.used, call.incomplete)
     context.store(approval_key(call.study, context.org), approval)
     record = replace(record, approved=tuple(sorted((*record.approved, context.org))))
@@ -118,6 +143,15 @@ def approve(context: Context, call: Approve) -> None:
         if context.protocol >= CONSENT_SINCE and is_exact(context.get(plan_key(call.study)) or b""):
             _record_exact_owners(context, call.study, record.terms)
     context.store(study_key(call.study), record)
+
+
+def _check_private_approval(context: Context, call: Approve, record: Study, private: PrivateStudy) -> None:
+    if call.incomplete:
+        raise Rejected("bad-incomplete", "The approval of a private study lists no incomplete columns.")
+    context.frame.budget.spend(context.org, RECORD_STEPS * len(record.approved))
+    # An earlier version may have spent more since this one was proposed.
+    if refusal := why_shared(call.used, approvals(context, call.study, record)) or why_not_limit(context, private):
+        raise Rejected(*refusal)
 
 
 def _supersede(context: Context, successor: Digest, terms: StudyTerms) -> None:
@@ -185,16 +219,38 @@ def ask(context: Context, call: Ask) -> None:
     context.frame.budget.spend(context.org, RECORD_STEPS * len(approved) + PERMISSION_CHECK_STEPS * checked)
     if refusal := why_not_asked(context, call.study, context.org, context.members.keys, time_ms=context.time_ms):
         raise Rejected(*refusal)
-    orgs = record.terms.owners
+    orgs, cost = record.terms.owners, _query_cost(context, call, approved)
     open_query(
         context.acting_on(training.CONTRACT),
         call.study,
         training.JobTerms(call.name, record.terms.purpose, orgs, call.rounds, len(orgs), call.recipe),
         tuple(training.Approval(owner.org, owner.data, owner.rows, owner.used) for owner in approved),
+        cost,
     )
     context.store(study_key(call.study), replace(record, asked=record.asked + 1))
     context.enlist(f"queries-{call.study.hex()}", context.transaction.hex())
     _emit(context, "asked", call.study, call.name)
+
+
+def _query_cost(context: Context, call: Ask, approved: tuple[Approval, ...]) -> QueryCost | None:
+    """Count a private query as asked, and return what it is charged; None for other studies. Raises `Rejected`."""
+    private = private_study(context, call.study)
+    if private is None:
+        if isinstance(call, AskPrivate):
+            raise Rejected("not-private", "Only the queries of a private study have a cost.")
+        return None
+    if not isinstance(call, AskPrivate):
+        raise Rejected("bad-cost", "A query of a private study needs a cost. Ask it with a newer release of `lepton`.")
+    key = repeats_key(call.study, context.org, call.recipe)
+    if call.repeats != (context.load(int, key) or 0):
+        raise Rejected(
+            "asked-before", "The same query was asked in the meantime. Run the command again to get its result."
+        )
+    context.store(key, call.repeats + 1)
+    context.frame.budget.spend(context.org, CHARGE_STEPS * len(approved))
+    if refusal := why_not_paid(context, private, approved, call.cost):
+        raise Rejected(*refusal)
+    return QueryCost(private.origin, call.cost, private.privacy.unit)
 
 
 def _end(context: Context, id_: Digest, record: Study, reason: str) -> None:

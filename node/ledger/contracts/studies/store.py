@@ -2,12 +2,23 @@
 
 from dataclasses import dataclass, replace
 
+from node.base.crypto import digest
 from node.base.ports import Writes
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts import training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.studies.types import AddLevels, Approval, Consents, Study, StudyState, StudyTerms
+from node.ledger.contracts.studies.types import (
+    AddLevels,
+    Approval,
+    Consents,
+    PrivacyLimit,
+    PrivateStudy,
+    Study,
+    StudyState,
+    StudyTerms,
+)
+from node.ledger.contracts.training.query_charges import PRIVATE_QUERIES_SINCE, account
 
 CONTRACT = "studies"
 _CHANGING = f"{CONTRACT}/study/".encode()
@@ -43,10 +54,14 @@ class StudyView:
     origin: Digest
     """The study's first version, which all its amendments share."""
     allow_without: tuple[OrgId, ...]
-    """The members that let the others query their tables without them. The owners of an exact study all do."""
+    """The members that let the others query their tables without them. In an exact or private study, all owners do."""
     about: About | None = None
     added_levels: tuple[tuple[str, str], ...] = ()
     """What the approvals add to the plan's open columns, sorted. It is final once the study is active."""
+    privacy: PrivacyLimit | None = None
+    """None unless the study is private."""
+    spent: int = 0
+    """In a private study, the cost of the queries of all its versions, without those that were refunded."""
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -73,7 +88,8 @@ def study(view: View, id_: Digest) -> StudyView | None:
     versions = ancestors(view, record.terms)
     queried = {earlier.terms.owners for earlier in versions.values() if earlier.asked}
     origin, plan = [id_, *versions][-1], view.get(plan_key(id_)) or b""
-    allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if is_exact(plan) else ())}
+    private = private_study(view, id_)
+    allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if private or is_exact(plan) else ())}
     additions = [view.load(AddLevels, levels_key(id_, org)) for org in record.approved if is_exact(plan)]
     return StudyView(
         id=id_,
@@ -93,6 +109,8 @@ def study(view: View, id_: Digest) -> StudyView | None:
         allow_without=tuple(sorted(allow_without)),
         about=view.load(About, about_key(id_)),
         added_levels=tuple(sorted({pair for call in additions if call is not None for pair in call.levels})),
+        privacy=None if private is None else private.privacy,
+        spent=0 if private is None else account(view.other(training.CONTRACT), origin).spent,
     )
 
 
@@ -145,6 +163,11 @@ def consents(view: View, origin: Digest) -> tuple[OrgId, ...]:
     return () if record is None else record.orgs
 
 
+def private_study(view: View, id_: Digest) -> PrivateStudy | None:
+    """None unless the study is private."""
+    return view.load(PrivateStudy, private_key(id_)) if view.protocol >= PRIVATE_QUERIES_SINCE else None
+
+
 def is_exact(plan: bytes) -> bool:
     """Whether approving a plan accepts that the analysts could compute individual values."""
     return plan.startswith(_EXACT)
@@ -169,6 +192,16 @@ def consents_key(origin: Digest) -> str:
 def study_key(id_: Digest) -> str:
     """The key of a `Study`."""
     return f"study/{id_.hex()}"
+
+
+def private_key(id_: Digest) -> str:
+    """The key of a study's `PrivateStudy`."""
+    return f"private/{id_.hex()}"
+
+
+def repeats_key(id_: Digest, org: OrgId, recipe: bytes) -> str:
+    """The key of the number of times that an analyst has asked a recipe in a private study."""
+    return f"repeats/{id_.hex()}/{org}/{digest('lepton/recipe', recipe).hex()}"
 
 
 def about_key(id_: Digest) -> str:

@@ -2,6 +2,7 @@
 
 import enum
 from dataclasses import dataclass
+from typing import ClassVar
 
 from node.base.types import Digest, Height, OrgId
 from node.ledger.contracts.about import About
@@ -69,6 +70,34 @@ class DescribedTerms:
 
 
 @dataclass(frozen=True, slots=True)
+class PrivacyLimit:
+    """The guarantee of a private study. The plan states it too, and each owner's daemon compares the two."""
+
+    limit: int
+    """The total cost of the queries of all its versions, μ² in millionths."""
+    unit: str | None
+    """The column that identifies a person; None for rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class PrivateTerms:
+    """`propose-private`: like `propose-described`, for a study whose queries are charged to privacy budgets."""
+
+    terms: StudyTerms
+    privacy: PrivacyLimit
+    about: About | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PrivateStudy:
+    """What is stored about a private study besides its `Study`."""
+
+    privacy: PrivacyLimit
+    origin: Digest
+    """The study's first version, which has the account."""
+
+
+@dataclass(frozen=True, slots=True)
 class Approve:
     """`approve`: an owner agrees to answer the study's queries with its data."""
 
@@ -76,7 +105,7 @@ class Approve:
     data: Digest
     """The salted digest of the data file, or the Merkle root of a registered data set."""
     rows: int
-    """The data set's row count, never a cohort's."""
+    """The data set's row count, never a cohort's. In a private study with a unit, its number of persons."""
     used: tuple[Used, ...] = ()
     """The registered data sets, sorted by name and version; empty if the rows are from a file."""
     incomplete: tuple[str, ...] = ()
@@ -130,11 +159,25 @@ class Consents:
 class Ask:
     """`ask`: an analyst proposes a query. Its id, which is a job's, is the transaction's digest."""
 
+    method: ClassVar[str] = "ask"
+
     study: Digest
     name: str
     rounds: int
     """The largest number of sums that the query needs."""
     recipe: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class AskPrivate(Ask):
+    """`ask-private`: like `ask`, in a private study. It charges the study and each owner's data set."""
+
+    method: ClassVar[str] = "ask-private"
+
+    cost: int
+    """μ² in millionths. The recipe states it too, and each owner's daemon compares the two."""
+    repeats: int = 0
+    """How often the caller has asked this recipe in this version. So a command that is run again cannot pay twice."""
 
 
 @dataclass(frozen=True, slots=True)

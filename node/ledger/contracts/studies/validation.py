@@ -3,10 +3,12 @@
 from collections.abc import Collection, Sequence
 
 from node.base.types import Digest, OrgId
+from node.ledger import protocol
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX, TERM_MS_MAX
 from node.ledger.contracts.contract import Refusal, View, is_text
-from node.ledger.contracts.studies.store import ancestors, approvals, consents, exact_owners, study_key
+from node.ledger.contracts.studies.budgets import why_not_budgeted
+from node.ledger.contracts.studies.store import ancestors, approvals, consents, exact_owners, private_study, study_key
 from node.ledger.contracts.studies.types import (
     AMENDMENTS_MAX,
     ANALYSTS_MAX,
@@ -17,10 +19,12 @@ from node.ledger.contracts.studies.types import (
     OWNERS_MAX,
     PLAN_BYTES_MAX,
     QUOTA_MAX,
+    PrivacyLimit,
     Study,
     StudyState,
     StudyTerms,
 )
+from node.ledger.contracts.training.query_charges import PRIVATE_QUERIES_SINCE
 from node.ledger.state import Readable
 
 UNKNOWN_STUDY = Refusal("unknown-study", "No study has this id. To list studies, run: lepton study list")
@@ -101,7 +105,12 @@ def why_not_amended(view: View, terms: StudyTerms, org: OrgId, members: Collecti
         covered = {*terms.owners, *consents(view, [*earlier][-1])}
         for id_, record in earlier.items():
             omitted = [owner for owner in record.terms.owners if owner not in covered]
-            if record.asked and (exposed := [owner for owner in omitted if owner not in exact_owners(view, id_)]):
+            # The noise of a private study protects each owner's rows even if its sums are isolated.
+            if (
+                record.asked
+                and private_study(view, id_) is None
+                and (exposed := [owner for owner in omitted if owner not in exact_owners(view, id_)])
+            ):
                 return Refusal("no-consent", consent_needed(id_, exposed, view.protocol))
     return None
 
@@ -141,24 +150,34 @@ def why_not_asked(view: View, id_: Digest, org: OrgId, members: Collection[OrgId
         return Refusal("not-approved", f"The study is waiting for {waiting} to run: lepton study approve {_short(id_)}")
     if record.asked >= terms.quota:
         return Refusal("quota-spent", f"The study has used its quota of {terms.quota} queries. {_amend(id_)}")
+    limit = None if (private := private_study(view, id_)) is None else private.privacy
     for approval in approvals(view, id_, record):
         if approval.org not in members:
             return Refusal("owner-left", f"{approval.org} has left the network. {_amend(id_)}")
-        if refusal := why_not_used(view.ledger, approval.used, approval.org, terms.purpose, time_ms=time_ms):
+        if refusal := why_not_used(view.ledger, approval.used, approval.org, terms.purpose, limit, time_ms=time_ms):
             return Refusal(refusal.code, f"{approval.org} may no longer use its data. {refusal.reason} {_amend(id_)}")
     return None
 
 
 def why_not_used(
-    ledger: Readable, used: tuple[training.Used, ...], org: OrgId, purpose: str, *, time_ms: int
+    ledger: Readable,
+    used: tuple[training.Used, ...],
+    org: OrgId,
+    purpose: str,
+    limit: PrivacyLimit | None,
+    *,
+    time_ms: int,
 ) -> Refusal | None:
-    """Why the member may not use these data sets in a study with this purpose; None if it may."""
+    """Why the member may not use these data sets in a study with this purpose and limit; None if it may."""
+    if limit is not None:
+        refusal = training.why_not_used(ledger, used, org, purpose, time_ms=time_ms)
+        return refusal or why_not_budgeted(ledger, used, org, limit)
     for dataset in used:
         if privacy.budget(ledger, dataset.data) is not None:
-            return Refusal(
-                "has-budget",
-                f"{dataset.data} has a privacy budget, and statistics are not differentially private. Use other data.",
-            )
+            advice = "statistics are not differentially private. Use other data."
+            if protocol.in_force(ledger) >= PRIVATE_QUERIES_SINCE:
+                advice = "the study is not differentially private. Use other data, or a private study."
+            return Refusal("has-budget", f"{dataset.data} has a privacy budget, and {advice}")
     return training.why_not_used(ledger, used, org, purpose, time_ms=time_ms)
 
 

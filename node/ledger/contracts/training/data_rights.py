@@ -12,7 +12,8 @@ from dataclasses import replace
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
-from node.ledger.contracts.contract import Context, Refusal, Rejected
+from node.ledger.contracts.contract import Context, Refusal, Rejected, View
+from node.ledger.contracts.training.options import JobOptions
 from node.ledger.contracts.training.store import aggregation_of, emit, options_of
 from node.ledger.contracts.training.types import USED_MAX, Job, LeftOut, Used
 from node.ledger.state import Readable
@@ -59,13 +60,23 @@ def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
 
 def charge_budgets(context: Context, id_: Digest, used: tuple[Used, ...]) -> None:
     """Charge the caller's approval to the privacy budgets of its data sets. Raises `Rejected`."""
+    options = options_of(context, id_) if context.protocol >= privacy.UNITS_SINCE else JobOptions()
+    if options.study is not None and options.privacy_cost is not None:
+        # It was charged when it was asked.
+        return
     for dataset in used:
-        # A grantee that cannot have the rows could only waste the budget.
-        refusal = None if dataset.basis is None else privacy.why_key_withheld(context.ledger, dataset.data, context.org)
-        if refusal and not access.store.counts(context.other(access.NAME), dataset.data, context.org).fetches:
+        if refusal := why_without_rows(context.ledger, dataset, context.org):
             raise Rejected(*refusal)
-    unit = options_of(context, id_).privacy_unit if context.protocol >= privacy.UNITS_SINCE else None
+    unit = options.privacy_unit
     privacy.charge(context, [dataset.data for dataset in used], id_, aggregation_of(context, id_).privacy_cost, unit)
+
+
+def why_without_rows(ledger: Readable, dataset: Used, org: OrgId) -> Refusal | None:
+    """Why a grantee cannot have the rows, and so could only waste their budget; None if it can."""
+    refusal = None if dataset.basis is None else privacy.why_key_withheld(ledger, dataset.data, org)
+    return (
+        refusal if refusal and not access.store.counts(View(ledger, access.NAME), dataset.data, org).fetches else None
+    )
 
 
 def refund_budgets(context: Context, id_: Digest, job: Job) -> None:

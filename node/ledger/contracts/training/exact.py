@@ -28,19 +28,23 @@ from node.ledger.contracts.training.types import AggregationRecord, JobTerms, Ph
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 
-def exact_options(participants: int, study: Digest | None = None) -> JobOptions:
+def exact_options(
+    participants: int, study: Digest | None = None, cost: int | None = None, unit: str | None = None
+) -> JobOptions:
     """The named terms of an exact job. The scale is fixed, so that commitments say nothing about the values.
 
-    Queries have exactly these terms. They keep SHA-256, because BLAKE3 gains little on their leaves of 1 KiB.
+    Queries have exactly these terms, and private ones a `cost` per `unit`. They keep SHA-256, because BLAKE3 gains
+    little on their leaves of 1 KiB.
     """
     aggregation = Aggregation(secure=participants >= SECURE_MINIMUM, max_update_billionths=BILLION)
-    return JobOptions(aggregation, exact=True, study=study)
+    return JobOptions(aggregation, exact=True, study=study, privacy_cost=cost, privacy_unit=unit)
 
 
 def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> None:
     """The part of `propose-job` for exact jobs."""
     count = len(terms.participants or context.members.orgs)
-    required = replace(exact_options(count, options.study), about=options.about)
+    privacy = () if options.study is None else (options.privacy_cost, options.privacy_unit)
+    required = replace(exact_options(count, options.study, *privacy), about=options.about)
     if options != replace(required, leaf_hash=options.leaf_hash, leaf_values_max=options.leaf_values_max):
         raise Rejected(
             "bad-exact",
@@ -50,6 +54,7 @@ def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> Non
     if terms.minimum != count:
         raise Rejected("bad-minimum", f"an exact job needs all its participants; set the minimum to {count}")
     propose_with_leaves(context, LeafTerms(replace(terms, exponent=0), options.leaf_values_max, None))
+    # A private query pays when it is asked, so the rules for the cost of a training job don't apply to it.
     context.store(aggregation_key(context.transaction), AggregationRecord(options.aggregation, None))
 
 

@@ -38,6 +38,7 @@ from node.ledger.contracts.training.open_round import (
     mark_failed,
     remaining_in,
 )
+from node.ledger.contracts.training.query_charges import make_charges_final
 from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
 from node.ledger.contracts.training.refunds import start_counting
 from node.ledger.contracts.training.state_keys import early_key, finished_key, job_key, round_key, stopping_key
@@ -335,6 +336,7 @@ def end_committing(open_: OpenRound) -> None:
     leaves = leaf_count(open_.job.length, len(open_.terms.participants), most, exact=open_.is_exact)
     ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
+    make_charges_final(open_.context, open_.id)
     open_.move(Phase.REDUCING)
 
 

@@ -17,6 +17,7 @@ from node.ledger.contracts.training.exact_types import (
 )
 from node.ledger.contracts.training.jobs import load_job
 from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.ledger.contracts.training.query_charges import QueryCost, charge_query
 from node.ledger.contracts.training.state_keys import asked_key, job_key, named_terms_key, query_key
 from node.ledger.contracts.training.store import asked_by, awaited, emit, forget_query, job
 from node.ledger.contracts.training.types import Approval, JobState, JobTerms
@@ -25,16 +26,20 @@ END_STEPS = 1_000
 """Steps charged for each query that ends with its study."""
 
 
-def open_query(context: Context, study: Digest, terms: JobTerms, approvals: tuple[Approval, ...]) -> None:
+def open_query(
+    context: Context, study: Digest, terms: JobTerms, approvals: tuple[Approval, ...], cost: QueryCost | None
+) -> None:
     """Propose a query for the caller. `approvals` are those of the owners, who are its participants."""
     id_, earlier = context.transaction, asked_by(context, context.org)
     if len(earlier) >= OPEN_QUERIES_MAX:
         raise Rejected("too-many-queries", f"You have {OPEN_QUERIES_MAX} open queries. Wait for one, or cancel one.")
-    options = exact_options(len(terms.participants), study)
+    options = exact_options(len(terms.participants), study, *(() if cost is None else (cost.cost, cost.unit)))
     context.store(query_key(id_), QueryApprovals(approvals))
     context.store(named_terms_key(id_), NamedTerms(named_terms(options)))
     context.store(asked_key(context.org), OpenQueries((*earlier, OpenQuery(id_, study))))
     propose_exact(context, terms, options)
+    if cost is not None:
+        charge_query(context, cost, approvals)
 
 
 def end_query(context: Context, call: EndQuery) -> None:

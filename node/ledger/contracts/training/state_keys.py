@@ -108,6 +108,16 @@ def query_key(id_: Digest) -> str:
     return f"query/{id_.hex()}"
 
 
+def account_key(origin: Digest) -> str:
+    """The key of a private study's `Account`, given its first version."""
+    return f"account/{origin.hex()}"
+
+
+def refundable_key(id_: Digest) -> str:
+    """The key of a private query's `Refundable`."""
+    return f"refundable/{id_.hex()}"
+
+
 def asked_key(org: OrgId) -> str:
     """The key of an analyst's `OpenQueries`."""
     return f"asked/{org}"

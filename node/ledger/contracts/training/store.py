@@ -22,6 +22,7 @@ from node.ledger.contracts.training.exact_types import (
 from node.ledger.contracts.training.leaves import LEAF_VALUES, leaf_count, leaf_values, leaf_width
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
+from node.ledger.contracts.training.query_charges import refund_query
 from node.ledger.contracts.training.state_keys import (
     aggregation_key,
     asked_key,
@@ -290,10 +291,11 @@ def asked_by(view: View, org: OrgId) -> tuple[OpenQuery, ...]:
 
 
 def forget_query(context: Context, id_: Digest) -> None:
-    """If a job that ends is a query, remove it from its analyst's open ones."""
+    """If a job that ends is a query, remove it from its analyst's open ones, and refund it if it released nothing."""
     if is_query(context, id_) and (proposed := context.load(Proposed, proposed_key(id_))) is not None:
         others = tuple(query for query in asked_by(context, proposed.proposer) if query.job != id_)
         context.store(asked_key(proposed.proposer), OpenQueries(others))
+        refund_query(context, id_)
 
 
 def is_query(view: View, id_: Digest) -> bool:

@@ -6,11 +6,13 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from node.analytics.spec.plan import parse_plan
 from node.core.averaging.fedavg import limit_norm
 from node.core.averaging.sum import RuleError
 from node.engine.training import EgressPolicy
 from node.ledger.contracts.training import Aggregation, JobState
 from node.ml.accounting import cost_of
+from tests.tools.study_cluster import PLAN
 from tests.tools.training import TrainingWorld
 
 BASE = np.array([1.0, -2.0, 0.5], dtype="<f4")
@@ -168,4 +170,6 @@ async def test_only_a_member_that_clips_its_update_logs_it(tmp_path):
     ],
 )
 def test_a_study_counts_only_its_data_owners(policy, sites, violated):
-    assert [text.split()[0] for text in policy.study_violations(5, sites, 100)] == [f"egress.{key}" for key in violated]
+    assert [text.split()[0] for text in policy.study_violations(parse_plan(PLAN), sites, 100)] == [
+        f"egress.{key}" for key in violated
+    ]
