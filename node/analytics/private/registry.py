@@ -5,12 +5,14 @@ from dataclasses import replace
 
 from node.analytics.private.count import PrivateCount
 from node.analytics.private.procedure import PrivateProcedure
+from node.analytics.private.regression.glm import PrivateGlm
 from node.analytics.private.support import check_supported
 from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.query import Analysis
 
 _PROCEDURES: Mapping[str, Callable[[Analysis], PrivateProcedure]] = {
     "count": PrivateCount,
+    "glm": PrivateGlm,
 }
 
 

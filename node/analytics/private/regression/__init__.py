@@ -1,0 +1,1 @@
+"""Private linear and logistic regression."""

@@ -1,0 +1,311 @@
+"""Solves a model's estimating equation, sum of w r z = 0, with a fixed number of noisy Newton steps.
+
+z is a row of the design in a basis that whitens the information matrix, and r is its residual. The weight w is the
+largest, up to 1, that keeps the row's score and information within their norms, so the mechanism never has to clip.
+In a model of an event, w doesn't depend on the outcome, and so adds no bias. Otherwise it also limits large residuals.
+
+The search rounds improve the point, the basis and the norms. The final rounds keep the basis and the norms, and are
+averaged. See docs/internals/private-statistics.md.
+"""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import reduce
+from typing import Any, Final
+
+import numpy as np
+
+from node.analytics.private.mechanism import NORM_MAX, NORM_MIN
+from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
+from node.analytics.private.regression.scaling import Summary, octaves
+from node.analytics.private.regression.spectrum import Spectrum, decompose
+from node.analytics.queries.regression.algebra import Array, apply, dot, from_triangle, log, multiply, triangle_size
+from node.analytics.sums.frame import Frame
+
+SEARCH_ROUNDS: Final = 5
+FINAL_ROUNDS: Final = 3
+# Parts of the fit's cost, each divided evenly among its rounds.
+SEARCH_SCORE: Final = 0.12
+SEARCH_INFORMATION: Final = 0.18
+FINAL_SCORE: Final = 0.42
+FINAL_INFORMATION: Final = 0.21
+MEAT: Final = 0.06
+WEIGHTS: Final = 0.01
+RESIDUALS: Final = 0.12
+"""Taken off the top in a linear model of a number, for histograms of the scores. Half is for the last one."""
+
+_OCTAVES: Final = 20
+_HEADROOM: Final = 64.0
+"""A histogram of the scores reaches this far above the current norm."""
+_STRETCH_MAX: Final = 30.0
+"""How far one round can stretch a direction of the basis."""
+_STEP_MAX: Final = 2.0
+"""The largest change of the log odds in one step: for an indicator, and as a root mean square."""
+
+
+@dataclass(frozen=True, slots=True)
+class Model:
+    """What the fit needs to know about a query."""
+
+    size: int
+    is_logistic: bool
+    is_event: bool
+    """Whether the outcome is 0 or 1."""
+    read: Callable[[Frame], tuple[Array, Array]]
+    """The transposed design matrix, and the outcome."""
+    share: float
+    """The part of the query's cost that is left for the fit."""
+
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        """As in `PrivateProcedure`."""
+        matrix, scores = triangle_size(self.size), 0 if self.is_event else _OCTAVES
+        step = self.size + matrix
+        search = (*[step + scores] * SEARCH_ROUNDS, *[scores] * bool(scores))
+        return (*search, *[step] * (FINAL_ROUNDS - 1), step + matrix + 1)
+
+    def part(self, share: float) -> float:
+        """The part of the query's cost for one of the constants above."""
+        return share * self.share * (1 if self.is_event else 1 - RESIDUALS)
+
+
+@dataclass(frozen=True, slots=True)
+class Norms:
+    """The bounds on a row. They grow as the noise shrinks, so that fewer rows are downweighted."""
+
+    length: float
+    """For w |z|, if the outcome is an event."""
+    leverage: float
+    """For w |z|², times the row's variance relative to the average."""
+
+    @staticmethod
+    def choose(size: int, units: float, variance: float, noise: float) -> "Norms":
+        """`variance` is that of an event, and `noise` the standard deviation of a sum of norm 1 at the whole cost."""
+        score = math.sqrt(units * variance / size) / noise
+        information = units / (noise * size * math.sqrt(size))
+        return Norms(
+            math.sqrt(size * max(1, 0.6 * score)), 1.5 * size * math.sqrt(max(1, information / 12))
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Point:
+    """Where a round evaluates its sums."""
+
+    model: Model
+    basis: Array
+    """The design times this matrix is z."""
+    coefficients: Array
+    """Those of z."""
+    variance: float
+    """The average variance of a logistic model's outcome, and else 1."""
+    score_norm: float
+    information_norm: float
+
+    def score(self, share: float) -> NoisySum:
+        """The sum of w r z."""
+
+        def contributions(frame: Frame) -> Array:
+            z, weights, residuals, _ = self._rows(frame)
+            return (z * (weights * residuals)).T
+
+        return NoisySum(self.model.size, self.score_norm, self.model.part(share), contributions)
+
+    def information(self, share: float) -> NoisySum:
+        """Minus the derivative of the score, for constant weights."""
+
+        def contributions(frame: Frame) -> Array:
+            z, weights, _, variances = self._rows(frame)
+            return _outer(z * np.sqrt(weights * variances))
+
+        return NoisySum(triangle_size(self.model.size), self.information_norm, self.model.part(share), contributions)
+
+    def meat(self) -> NoisySum:
+        """The variance of the score, in units of its norm. A person's mean of it is at least that of their score."""
+
+        def contributions(frame: Frame) -> Array:
+            z, weights, residuals, _ = self._rows(frame)
+            return _outer(z * (weights * residuals / self.score_norm))
+
+        return NoisySum(triangle_size(self.model.size), 1.0, self.model.part(MEAT), contributions)
+
+    def lost_weight(self) -> NoisySum:
+        """The sum of 1 - w."""
+        return NoisySum(1, 1.0, self.model.part(WEIGHTS), lambda frame: 1 - self._rows(frame)[1][:, None])
+
+    def score_lengths(self, share: float) -> NoisySum:
+        """A histogram of the scores' lengths before they are limited, in octaves."""
+
+        def contributions(frame: Frame) -> tuple[Any, float]:
+            z, weights, residuals, _ = replace(self, score_norm=math.inf)._rows(frame)
+            lengths = np.sqrt(_column_sums(z * z)) * weights * np.abs(residuals)
+            return octaves(lengths / (_HEADROOM * self.score_norm), _OCTAVES), 1.0
+
+        return NoisySum(_OCTAVES, 1.0, share * RESIDUALS * self.model.share, contributions)
+
+    def _rows(self, frame: Frame) -> tuple[Array, Array, Array, Array]:
+        design, outcome = self.model.read(frame)
+        z = multiply(self.basis.T, design)
+        means, variances = _column_sums(z * self.coefficients[:, None]), np.ones(frame.rows)
+        if self.model.is_logistic:
+            means = 1 / (1 + np.exp(-means))
+            variances = means * (1 - means)
+        residuals, squares = outcome - means, _column_sums(z * z)
+        largest = np.maximum(means, 1 - means) if self.model.is_event else np.abs(residuals)
+        excess = np.maximum(np.sqrt(squares) * largest / self.score_norm, squares * variances / self.information_norm)
+        return z, 1 / np.maximum(excess, 1), residuals, variances
+
+
+@dataclass(frozen=True, slots=True)
+class Fit:
+    """The outcome of the final rounds, in the basis of `point`."""
+
+    point: Point
+    sampling: Array
+    """The sandwich estimate of the coefficients' covariance."""
+    noise: Array
+    """The covariance that the noise adds."""
+    swamped: Array
+    """The part of the total covariance in directions whose information cannot be told from zero."""
+    drift: Array
+    """The difference between the last round's estimate and that of the final rounds before it."""
+    drift_noise: Array
+    """The covariance of `drift` if the fit has converged."""
+    mean_weight: float
+
+
+def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array, *, has_intercept: bool) -> Steps[Fit]:
+    """`basis` and `jumps` are from `standardize`."""
+    centre, units = summary.outcome.centre, summary.units
+    variance, start = 1.0, np.zeros(model.size)
+    if model.is_logistic:
+        centre = min(max(centre, 1e-6), 1 - 1e-6)
+        variance = centre * (1 - centre) if has_intercept else 1 / 4
+    if has_intercept:
+        start[0] = log(centre / (1 - centre)) if model.is_logistic else centre
+    residual = max(centre, 1 - centre) if model.is_event else 2 * summary.outcome.scale + abs(centre - start[0])
+    point = Point(model, basis, start, variance, norms.length * residual, norms.leverage * variance)
+    # Each row is an indicator's jump, as a change of z.
+    moves = np.diag(jumps)
+    for _ in range(SEARCH_ROUNDS):
+        sums = point.score(SEARCH_SCORE / SEARCH_ROUNDS), point.information(SEARCH_INFORMATION / SEARCH_ROUNDS)
+        score, information, *lengths = yield (*sums, *[point.score_lengths(0.5 / SEARCH_ROUNDS)] * (not model.is_event))
+        point, moves = _search(point, moves, units, score, information)
+        if lengths:
+            point = _with_norm(point, *lengths, 1.0)
+    if not model.is_event:
+        (last,) = yield (point.score_lengths(0.5),)
+        point = _with_norm(point, last, TAIL)
+    return (yield from _average(point, moves, units))
+
+
+TAIL = 2.0
+
+
+def _search(point: Point, moves: Array, units: float, score: NoisyTotal, total: NoisyTotal) -> tuple[Point, Array]:
+    """One step of Newton's method, and of whitening. Each is shrunk towards no change as far as noise explains it."""
+    size, scale = point.model.size, units * point.variance
+    identity, sd = np.eye(size), total.sd / scale
+    # The ridge keeps the rows of a rare level within the norm, which no stretching could make up for.
+    ridge = multiply(moves.T, moves) * (point.variance / point.information_norm)
+    change = _matrix(total.values, size) / scale + ridge - identity
+    trust = _trust(change.ravel(), sd * sd * triangle_size(size))
+    padded = decompose(identity + trust * change)
+    floor = trust * sd * math.sqrt(size / 2)
+    stretch = 1 / np.sqrt(np.maximum(padded.values, min(max(floor, 1 / (_STRETCH_MAX * _STRETCH_MAX)), 1)))
+    information = decompose(identity + trust * change - ridge)
+    values, damping = np.maximum(information.values, 0), sd * 2
+    inverse = information.matrix(np.maximum(values, damping) / (values * values + np.square(damping) * (1 + (values < damping))))
+    step = apply(inverse, score.values) / scale * max(_trust(score.values, score.sd * score.sd * size), 0.3)
+    coefficients = point.coefficients + _limited(step, point, moves)
+    change = padded.matrix(stretch)
+    coefficients = apply(padded.matrix(1 / stretch), coefficients)
+    return replace(point, basis=multiply(point.basis, change), coefficients=coefficients), multiply(moves, change)
+
+
+def _trust(values: Array, noise: float) -> float:
+    """The James-Stein factor: the part of the values' sum of squares that exceeds the noise's."""
+    return 1 - noise / max(dot(values, values), noise)
+
+
+def _limited(step: Array, point: Point, moves: Array) -> Array:
+    """Newton's method overshoots in a logistic model where events are rare."""
+    if not point.model.is_logistic:
+        return step
+    for move in moves:
+        if (excess := abs(jump := dot(move, step)) - _STEP_MAX) > 0:
+            step = step - move * (math.copysign(excess, jump) / dot(move, move))
+    return step * (_STEP_MAX / max(math.sqrt(dot(step, step)), _STEP_MAX))
+
+
+def _with_norm(point: Point, lengths: NoisyTotal, margin: float) -> Point:
+    """Move the score's norm to the top of the highest octave that stands out from the noise."""
+    counts = lengths.values / lengths.sd
+    top = int(np.argmax(counts > min(4, max(counts.max() * 0.99, 2.5))))
+    if not counts[top] > 2.5:
+        return point
+    while top and counts[top - 1] > 2:
+        top -= 1
+    norm = math.ldexp(margin * _HEADROOM * point.score_norm, -top)
+    return replace(point, score_norm=min(max(norm, NORM_MIN), NORM_MAX))
+
+
+def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
+    """Each round starts from the mean of the earlier rounds' Newton estimates."""
+    size = point.model.size
+    points, scores, informations = np.zeros(size), np.zeros(size), np.zeros((size, size))
+    for done in range(1, FINAL_ROUNDS + 1):
+        sums = point.score(FINAL_SCORE / FINAL_ROUNDS), point.information(FINAL_INFORMATION / FINAL_ROUNDS)
+        score, total, *others = yield (*sums, point.meat(), point.lost_weight()) if done == FINAL_ROUNDS else sums
+        points, scores = points + point.coefficients, scores + score.values
+        informations = informations + _matrix(total.values, size)
+        sd = total.sd / math.sqrt(done)
+        information = decompose(informations / done)
+        floor = _floor(information, sd)
+        inverse = information.matrix(1 / np.maximum(information.values, floor))
+        step = apply(inverse, scores / done)
+        point = replace(point, coefficients=points / done + (step if done == FINAL_ROUNDS else _limited(step, point, moves)))
+    meat, lost = others
+    spectrum, squared_norm = decompose(_matrix(meat.values, size)), point.score_norm * point.score_norm
+    middle = spectrum.matrix(np.maximum(spectrum.values, meat.sd / 2) * squared_norm)
+    # The noise in the information matrix acts on the step.
+    noise = np.eye(size) * (score.sd * score.sd / FINAL_ROUNDS + sd * sd * dot(step, step) / 2)
+    noise += np.multiply.outer(step, step) * (sd * sd / 2)
+    weak = information.matrix((information.values < floor) / floor)
+    return Fit(
+        point,
+        _sandwich(inverse, middle),
+        _sandwich(inverse, noise),
+        _sandwich(weak, middle + noise),
+        apply(inverse, score.values),
+        _sandwich(inverse, noise * (FINAL_ROUNDS * FINAL_ROUNDS / (FINAL_ROUNDS - 1))),
+        min(max(1 - float(lost.values[0]) / units, 0), 1),
+    )
+
+
+def _floor(information: Spectrum, sd: float) -> float:
+    """The eigenvalue that noise alone rarely exceeds, given how many directions could be without information."""
+    values = information.values
+    weak = np.count_nonzero(values < sd * (2 + math.sqrt(2 * len(values))))
+    return sd * (1.5 + math.sqrt(2 * max(weak, 1)))
+
+
+def _sandwich(bread: Array, meat: Array) -> Array:
+    return multiply(multiply(bread, meat), bread)
+
+
+def _column_sums(matrix: Array) -> Array:
+    """Unlike `sum`, this rounds a column in the same way however many there are."""
+    return reduce(np.add, matrix)
+
+
+def _outer(z: Array) -> Array:
+    """The distinct entries of each column's outer product, scaled so that their norm is the column's squared norm."""
+    first, second = np.triu_indices(len(z))
+    return (z[first] * z[second] * np.where(first == second, 1, math.sqrt(2))[:, None]).T
+
+
+def _matrix(entries: Array, size: int) -> Array:
+    """The matrix of a sum of `_outer`."""
+    return from_triangle(entries, size) / np.where(np.eye(size), 1, math.sqrt(2))

@@ -1,0 +1,239 @@
+"""Centres and scales a model's variables with two rounds of histograms, since a public range says little about either.
+
+The outcome only conditions the fit. A poor centre or scale costs precision, but doesn't change what is estimated.
+"""
+
+import itertools
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
+from node.analytics.queries.regression.algebra import Array, dot, log
+from node.analytics.queries.regression.design import Design, base_values
+from node.analytics.spec.formula.levels import event_code, has_event, is_factor, level_numbers
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Glm, Variable
+from node.analytics.sums.frame import Frame
+
+CENTRE_SHARE: Final = 0.06
+SCALE_SHARE: Final = 0.05
+_EVEN_BINS: Final = 12
+_OCTAVES: Final = 24
+_SIGNIFICANT: Final = 3.5
+"""A bin counts only if it exceeds this many standard deviations of its noise."""
+_RMS_OF_OCTAVE: Final = 0.72
+"""The typical value between a half and 1."""
+
+_Factor: TypeAlias = tuple[Variable, int | None]
+"""A factor of a column: a number, an indicator's level, or a spline's function."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moments:
+    """A rough mean and standard deviation."""
+
+    centre: float
+    scale: float
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """The outcome of the two rounds."""
+
+    units: float
+    """The noisy number of rows or persons, at least 1."""
+    outcome: Moments
+    factors: dict[_Factor, Moments]
+
+
+class Scaling:
+    """A histogram for each distinct variable: over its levels, or over a grid."""
+
+    def __init__(self, analysis: Analysis, query: Glm) -> None:
+        self._analysis, self._query = analysis, query
+        self._variables = list(dict.fromkeys(map(_base, (query.response, *query.variables))))
+        self._edges = {each: self._grid(each) for each in self._variables if analysis.is_numeric(each.column)}
+        self._sizes = [
+            len(self._edges[each]) - 1 if each in self._edges else len(analysis.levels(each.column))
+            for each in self._variables
+        ]
+
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        """As in `PrivateProcedure`."""
+        return (1 + sum(self._sizes), *([_OCTAVES * len(self._edges)] if self._edges else []))
+
+    @property
+    def share(self) -> float:
+        """The part of the query's cost that these rounds take."""
+        return CENTRE_SHARE + SCALE_SHARE * bool(self._edges)
+
+    def steps(self) -> Steps[Summary]:
+        """Finds each variable's centre, and then the distances from it."""
+        sizes = [1, *self._sizes]
+        (total,) = yield (_histograms(sizes, CENTRE_SHARE, self._bins),)
+        rows, *tables = _split(total, sizes)
+        units, found = max(float(rows.values[0]), 1.0), dict(zip(self._variables, tables, strict=True))
+        numbers = {each: _centre(edges, found[each]) for each, edges in self._edges.items()}
+        if numbers:
+            sizes = [_OCTAVES] * len(numbers)
+            (total,) = yield (_histograms(sizes, SCALE_SHARE, lambda frame: self._distances(frame, numbers)),)
+            numbers = {
+                each: replace(moments, scale=_scale(moments.scale, table))
+                for (each, moments), table in zip(numbers.items(), _split(total, sizes), strict=True)
+            }
+        factors: dict[_Factor, Moments] = {(each, None): moments for each, moments in numbers.items()}
+        for variable in found.keys() - numbers.keys():
+            factors |= self._of_levels(variable, found[variable])
+        plan, query = self._analysis.plan, self._query
+        is_event = has_event(plan, query)
+        return Summary(units, factors[_base(query.response), event_code(plan, query) if is_event else None], factors)
+
+    def _grid(self, variable: Variable) -> Array:
+        """Even bins over the range, and ever finer ones towards zero, where too wide a range usually has its values."""
+        bounds = self._analysis.numeric(variable.column).range
+        if bounds is None or (variable.transform in ("log", "sqrt") and bounds[1] <= 0):
+            halves = np.ldexp(1.0, np.arange(-_OCTAVES, _OCTAVES + 8))
+            positive = np.sort(np.concatenate([halves, 1.5 * halves]))
+            return np.concatenate([-positive[::-1], positive])
+        low, high = bounds
+        if variable.transform == "log":
+            low, high = log(low) if low > 0 else log(high) - _OCTAVES, log(high)
+        elif variable.transform == "sqrt":
+            low, high = math.sqrt(max(low, 0)), math.sqrt(high)
+        step, zero = (high - low) / _EVEN_BINS, min(max(0.0, low), high)
+        fine = np.ldexp(step, -np.arange(1, _OCTAVES)) * (variable.transform != "log")
+        edges = np.concatenate([low + step * np.arange(_EVEN_BINS), zero - fine, zero + fine, [high]])
+        return np.unique(edges.clip(low, high)) if low < high else np.array([low, low + 1])
+
+    def _bins(self, frame: Frame) -> list[NDArray[np.integer]]:
+        return [
+            np.zeros(frame.rows, np.intp),
+            *(
+                np.searchsorted(self._edges[each][1:-1], base_values(self._analysis, each, frame))
+                if each in self._edges
+                else frame.codes[each.column]
+                for each in self._variables
+            ),
+        ]
+
+    def _distances(self, frame: Frame, numbers: dict[Variable, Moments]) -> list[NDArray[np.integer]]:
+        return [
+            octaves(np.abs(base_values(self._analysis, each, frame) - moments.centre) / moments.scale, _OCTAVES)
+            for each, moments in numbers.items()
+        ]
+
+    def _of_levels(self, variable: Variable, table: NoisyTotal) -> dict[_Factor, Moments]:
+        counts = np.maximum(table.values, table.sd)
+        shares = counts / math.fsum(counts.tolist())
+        factors: dict[_Factor, Moments] = {
+            (variable, level): Moments(share, math.sqrt(share * (1 - share)))
+            for level, share in enumerate(shares.tolist())
+        }
+        if not is_factor(self._analysis.plan, variable):
+            numbers = np.array(level_numbers(self._analysis.levels(variable.column)))
+            if variable.transform in ("log", "sqrt"):
+                function = log if variable.transform == "log" else math.sqrt
+                numbers = np.array([function(each) if each > 0 else 0.0 for each in numbers.tolist()])
+            centre = dot(shares, numbers)
+            factors[variable, None] = Moments(centre, math.sqrt(dot(shares, np.square(numbers - centre))) or 1.0)
+        return factors
+
+
+def standardize(analysis: Analysis, query: Glm, summary: Summary, jump_max: float) -> tuple[Array, Array]:
+    """A matrix that turns the design's columns into roughly standardized ones, and the jump of each of those.
+
+    A jump is the distance between the two values of an indicator, and 0 for a measurement. No indicator's exceeds
+    `jump_max`, because the rows of a rare level would only be downweighted.
+    """
+    columns = [
+        sorted(
+            ((_base(query.variables[at]), level) for at, level in column.parts for _ in range(query.variables[at].power)),
+            key=str,
+        )
+        for column in Design(analysis, query).columns
+    ]
+    index = {tuple(factors): at for at, factors in enumerate(columns)}
+    basis, jumps = np.zeros((len(columns), len(columns))), np.zeros(len(columns))
+    for at, factors in enumerate(columns):
+        # The product of centred factors is in the model only if all its lower-order terms are.
+        subsets = [np.array(kept, np.bool_) for kept in itertools.product((True, False), repeat=len(factors))]
+        rows = [index.get(tuple(itertools.compress(factors, kept))) for kept in subsets]
+        moments = [_SPLINE if each.knots else summary.factors[each, level] for each, level in factors]
+        centres, scales = np.array([each.centre for each in moments]), np.array([each.scale for each in moments])
+        if None in rows:
+            centres, scales = np.zeros(len(factors)), np.sqrt(centres * centres + scales * scales)
+        gaps = np.array([_gap(analysis, factor) for factor in factors])
+        scales = np.sqrt(scales * scales + np.square(gaps / jump_max))
+        for kept, row in zip(subsets, rows, strict=True):
+            if row is not None:
+                basis[row, at] += math.prod((np.where(kept, 1, -centres) / scales).tolist())
+        if gaps.any():
+            jumps[at] = math.prod((gaps / scales)[gaps > 0].tolist())
+    return basis, jumps
+
+
+def octaves(values: Array, count: int) -> NDArray[np.integer]:
+    """The bin of each value: 0 from a half upwards, 1 from a quarter, and so on. Smaller values and NaN have -1."""
+    bins = np.maximum(-np.frexp(values)[1], 0)
+    return np.where((values > 0) & (bins < count), bins, -1)
+
+
+_SPLINE: Final = Moments(0.2, 0.25)
+
+
+def _base(variable: Variable) -> Variable:
+    """The variable before its power is taken."""
+    return Variable(column=variable.column) if variable.power > 1 else variable
+
+
+def _gap(analysis: Analysis, factor: _Factor) -> float:
+    """The distance between a factor's values, if it has only two."""
+    variable, level = factor
+    if analysis.is_numeric(variable.column) or variable.knots:
+        return 0.0
+    if level is not None:
+        return 1.0
+    numbers = level_numbers(analysis.levels(variable.column))
+    return abs(numbers[1] - numbers[0]) if len(numbers) == 2 else 0.0
+
+
+def _histograms(sizes: Sequence[int], share: float, bins: Callable[[Frame], list[NDArray[np.integer]]]) -> NoisySum:
+    def contributions(frame: Frame) -> tuple[NDArray[np.integer], float]:
+        cells = np.column_stack(bins(frame))
+        return np.where(cells < 0, -1, cells + np.cumsum([0, *sizes[:-1]])), 1.0
+
+    return NoisySum(sum(sizes), math.sqrt(len(sizes)), share, contributions)
+
+
+def _split(total: NoisyTotal, sizes: Sequence[int]) -> list[NoisyTotal]:
+    return [NoisyTotal(values, total.sd) for values in np.split(total.values, np.cumsum(sizes)[:-1])]
+
+
+def _significant(table: NoisyTotal) -> Array:
+    """The share of each bin among those that stand out from the noise, or all zeros."""
+    counts = np.where(table.values > _SIGNIFICANT * table.sd, table.values, 0)
+    return counts / (math.fsum(counts.tolist()) or 1)
+
+
+def _centre(edges: Array, table: NoisyTotal) -> Moments:
+    """The centre, and as the scale a bound on the distances from it."""
+    shares, width = _significant(table), float(edges[-1] - edges[0])
+    middles = (edges[:-1] + edges[1:]) / 2
+    if not shares.any():
+        return Moments(float(edges[0]) + width / 2, width)
+    centre = dot(shares, middles)
+    return Moments(centre, min(width, 2**12 * math.sqrt(dot(shares, middles * middles + np.square(np.diff(edges))))))
+
+
+def _scale(bound: float, table: NoisyTotal) -> float:
+    shares = _significant(table)
+    if not shares.any():
+        shares = (table.values == table.values.max()) * (table.values > 2.5 * table.sd)
+    squares = np.ldexp(1.0, -2 * np.arange(_OCTAVES))
+    return bound * (_RMS_OF_OCTAVE * math.sqrt(dot(shares, squares)) or 1 / 4)

@@ -1,0 +1,51 @@
+"""The eigenvalues of a symmetric matrix, with the same bits on every CPU."""
+
+from dataclasses import dataclass
+from functools import cache
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.queries.regression.algebra import Array, multiply
+
+_SWEEPS_MAX: Final = 20
+_DIAGONAL: Final = 1e-12
+"""A matrix is diagonal once its other entries are this small, relative to the largest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Spectrum:
+    """A symmetric matrix as `vectors @ diag(values) @ vectors.T`."""
+
+    values: Array
+    vectors: Array
+
+    def matrix(self, values: Array) -> Array:
+        """The matrix with the same eigenvectors, and these eigenvalues."""
+        return multiply(self.vectors * values, self.vectors.T)
+
+
+def decompose(matrix: Array) -> Spectrum:
+    """Jacobi's method. Each step rotates disjoint pairs of coordinates at once."""
+    size = len(matrix)
+    both = np.hstack([matrix, np.eye(size)])
+    rest = both[:, :size]
+    for _ in range(_SWEEPS_MAX):
+        if not np.abs(np.triu(rest, 1)).max() > _DIAGONAL * np.abs(rest).max():
+            break
+        for first, second in _pairings(size):
+            twice, gap = 2 * rest[first, second], rest[second, second] - rest[first, first]
+            divisor = gap + np.copysign(np.sqrt(gap * gap + twice * twice), gap)
+            tangent = (twice / np.where(divisor == 0, np.inf, divisor))[:, None]
+            cosine = 1 / np.sqrt(1 + tangent * tangent)
+            for rows in (both, rest.T):
+                a, b = rows[first], rows[second]
+                rows[first], rows[second] = cosine * (a - tangent * b), cosine * (b + tangent * a)
+    return Spectrum(np.diag(rest).copy(), both[:, size:].T)
+
+
+@cache
+def _pairings(size: int) -> list[tuple[NDArray[np.intp], NDArray[np.intp]]]:
+    first, second = np.triu_indices(size, 1)
+    return [(first[at], second[at]) for at in ((first + second) % size == each for each in range(size))]
