@@ -48,6 +48,26 @@ def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
     return (0.0, *(time for time in grid if time > 0))
 
 
+def grid_points(grid: Floats, times: Floats, is_censored: NDArray[np.bool_], share: float = 0.5) -> Counts:
+    """Events move up to the grid. So do censorings after this share of a gap, and the others move down."""
+    times = times * _BELOW_ROUNDING_ERROR
+    edges = (1 - share) * grid[:-1] + share * grid[1:] * (_BELOW_ROUNDING_ERROR**2 if share == 1 else 1)
+    return np.where(is_censored, np.searchsorted(np.append(edges, grid[-1]), times), np.searchsorted(grid, times))
+
+
+def check_survival(analysis: Analysis, query: KaplanMeier) -> None:
+    """Raise `AnalyticsError` if the query's event or groups are unusable."""
+    if query.event == SITE or analysis.is_numeric(query.event):
+        raise AnalyticsError(f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not.")
+    groups = 1 if query.by is None else len(analysis.levels(query.by))
+    if query.by == query.event:
+        raise AnalyticsError(f"Column {query.by} cannot be both the event and the group. Change --by.")
+    if groups > GROUPS_MAX:
+        raise AnalyticsError(f"{groups} groups are too many. Choose a --by column with fewer levels.")
+    if query.censor_level is not None and not query.competing:
+        raise AnalyticsError("Without --competing, all levels but the event are censored. Remove --censor-level.")
+
+
 class SurvivalProcedure(Procedure):
     """What guarded and exact curves have in common."""
 
@@ -55,18 +75,9 @@ class SurvivalProcedure(Procedure):
         super().__init__(analysis)
         assert isinstance(analysis.query, KaplanMeier)
         self._query = query = analysis.query
-        if query.event == SITE or analysis.is_numeric(query.event):
-            raise AnalyticsError(
-                f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not."
-            )
+        check_survival(analysis, query)
         self._statuses = analysis.levels(query.event)
         self._groups = (None,) if query.by is None else analysis.levels(query.by)
-        if query.by == query.event:
-            raise AnalyticsError(f"Column {query.by} cannot be both the event and the group. Change --by.")
-        if len(self._groups) > GROUPS_MAX:
-            raise AnalyticsError(f"{len(self._groups)} groups are too many. Choose a --by column with fewer levels.")
-        if query.censor_level is not None and not query.competing:
-            raise AnalyticsError("Without --competing, all levels but the event are censored. Remove --censor-level.")
 
     @property
     def groups_max(self) -> int:
@@ -303,12 +314,9 @@ class KaplanMeierProcedure(SurvivalProcedure):
         return np.append(cells, [*(cells[0].sum(1) < events), (times < above * _BELOW_ROUNDING_ERROR).any()])
 
     def _time_counts(self, frame: Frame, share: float = 0.5) -> Counts:
-        """Events move up to the grid. So do censorings after this share of a gap, and the others move down."""
         query, grid = self._query, self._grid
-        times = frame.numbers[query.time] * _BELOW_ROUNDING_ERROR
         is_censored = frame.codes[query.event] != self._event
-        edges = (1 - share) * grid[:-1] + share * grid[1:] * (_BELOW_ROUNDING_ERROR**2 if share == 1 else 1)
-        bins = np.where(is_censored, np.searchsorted(np.append(edges, grid[-1]), times), np.searchsorted(grid, times))
+        bins = grid_points(grid, frame.numbers[query.time], is_censored, share)
         groups = 0 if query.by is None else frame.codes[query.by]
         cells = (is_censored * len(self._groups) + groups) * (len(grid) + 1) + bins
         return np.bincount(cells, minlength=self._cells).reshape(2, len(self._groups), -1)
