@@ -12,10 +12,10 @@ from typing import Final
 
 import numpy as np
 
-from node.analytics.errors import AnalyticsError
 from node.analytics.private.cells import Indices, check_size, group_codes, group_names
 from node.analytics.private.procedure import Forecast, NoisySum, NoisyTotal, PrivateProcedure, Steps, Vectors
 from node.analytics.private.scaling import BINS_MAX, OCTAVES, Bulk, Floats, bins_of, find_bulk, find_reach, first_edges
+from node.analytics.queries.table1 import check_table1
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
@@ -86,8 +86,8 @@ class PrivateTable1(PrivateProcedure):
         super().__init__(analysis)
         assert isinstance(analysis.query, Table1)
         self._by, self._groups = analysis.query.by, len(group_names(analysis, analysis.query.by))
-        if not (names := [name for name in dict.fromkeys(analysis.query.variables) if name != self._by]):
-            raise AnalyticsError(f"Table 1 needs a variable other than {self._by}, which defines the groups.")
+        check_table1(analysis.query)
+        names = analysis.query.variables
         self._ranges = {name: self.range_of(name) for name in names if analysis.is_numeric(name)}
         self._states = [_States(name, 2 if name in self._ranges else len(analysis.levels(name)) + 1) for name in names]
         self._width = sum(each.size for each in self._states)
@@ -233,12 +233,8 @@ class PrivateTable1(PrivateProcedure):
             values = np.column_stack([each.scaled(frame) for each in windows])
             return group_codes(frame, self._by)[:, None] * len(windows) + np.arange(len(windows)), values * values
 
-        # If the sites add almost no noise, this norm clips nothing. Otherwise the squares' norms are mostly far less.
-        is_quiet = self.noise_sd(1.0, self._shares["squares"]) < 1
         return (
-            NoisySum(
-                self._groups * len(windows), norm * (_SCALED_MAX if is_quiet else 1), self._shares["squares"], squares
-            ),
+            NoisySum(self._groups * len(windows), norm * _SCALED_MAX, self._shares["squares"], squares),
             self._tally(2, 1.0, "clipped", lambda name, frame: by_name[name].side(frame)),
         )
 

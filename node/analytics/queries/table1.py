@@ -31,6 +31,15 @@ Group = tuple[list[int], int]
 """The levels of `by` that a printed column adds up, and its rows."""
 
 
+def check_table1(query: Table1) -> None:
+    """Raise `AnalyticsError` if the query repeats a column, or has tests without groups."""
+    if query.tests and query.by is None:
+        raise AnalyticsError("--tests compares groups. Name them with --by COLUMN.")
+    names = query.columns
+    if repeated := [name for at, name in enumerate(names) if name in names[:at]]:
+        raise AnalyticsError(f"The query names {repeated[0]} twice. Name it once, as a variable or with --by.")
+
+
 class Table1Procedure(Procedure):
     """Summarizes numeric variables, and counts the levels of categorical ones."""
 
@@ -39,11 +48,7 @@ class Table1Procedure(Procedure):
         assert isinstance(analysis.query, Table1)
         self._variables, self._by = variables, by = analysis.query.variables, analysis.query.by
         self._has_tests = analysis.query.tests
-        if self._has_tests and by is None:
-            raise AnalyticsError("--tests compares groups. Name them with --by COLUMN.")
-        names = analysis.query.columns
-        if repeated := [name for at, name in enumerate(names) if name in names[:at]]:
-            raise AnalyticsError(f"The query names {repeated[0]} twice. Name it once, as a variable or with --by.")
+        check_table1(analysis.query)
         self._levels = ("all",) if by is None else analysis.levels(by)
         self._numeric = [name for name in variables if analysis.is_numeric(name)]
         series = len(self._numeric) * (len(self._levels) + 1)
