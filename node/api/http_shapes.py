@@ -140,7 +140,8 @@ class Report(reports.Report):
 class StatsResult(TypedDict):
     """A query's result. `report.json` has the numbers by name, and `report.tables` has them as they are printed."""
 
-    id: str
+    id: str | None
+    """Null for a dry run."""
     report: Report
 
 

@@ -203,7 +203,7 @@ class Stats(Queries):
 
     async def _ask(self, study: Study, plan: Plan, query: Query, repeats: int = 0) -> StatsResult:
         analysis = await self._analysis(study, plan, query)
-        call = await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
+        call = await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis, repeats))
         id_ = (await self._session.submit(studies.CONTRACT, call.method, call)).id
         if query.kind not in study["kinds"]:
             # The account that owns the folder decides by asking. A user of the API needs an approver.

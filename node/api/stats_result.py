@@ -16,7 +16,7 @@ class StatsResult:
     """A query's result. It prints as text, and a notebook displays its tables and its figure."""
 
     id: str | None
-    """The query's id; None for a local file."""
+    """The query's id; None for a local file or a dry run."""
     report: Report
     """The tables, facts, warnings and figure."""
 

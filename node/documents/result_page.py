@@ -26,6 +26,7 @@ from node.analytics.reports.format1.render.page import UNVERIFIABLE, as_page, fa
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.format4 import build as format4
 from node.analytics.reports.format4 import inputs as inputs4
+from node.analytics.reports.format4.private.envelope import with_remaining
 from node.analytics.reports.format4.render import page as page4
 from node.analytics.sums.state import Withheld, read_outcome
 from node.base import crypto
@@ -160,7 +161,10 @@ def _report(version: int, record: QueryRecord, state: bytes) -> Report:
     if outcome.result.get("sites") != list(record.study.terms.owners):
         raise Untrusted("the result names other sites than the study's data owners")
     read, build = _REPORTS[version]
-    return build(outcome.result, read(json.loads(record.plan), _asked(record)), record.incomplete)
+    report = build(outcome.result, read(json.loads(record.plan), _asked(record)), record.incomplete)
+    if record.remaining_share is None:
+        return report
+    return with_remaining(report, record.remaining_share, note=", by the study's own account when this page was saved")
 
 
 def _can_read(version: int, record: QueryRecord) -> bool:

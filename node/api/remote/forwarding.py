@@ -77,7 +77,8 @@ class RemoteSession(Session):
         report = reply["report"]
         tables = (replace(one, rows=tuple(tuple(map(_cell, row)) for row in one.rows)) for one in report.tables)
         local = Report(report.title, tuple(tables), report.facts, report.warnings, report.figure, report.json)
-        return StatsResult(local, reply["id"], page=lambda: shared_loop().run(download_page))
+        page = None if reply["id"] is None else lambda: shared_loop().run(download_page)
+        return StatsResult(local, reply["id"], page=page)
 
 
 def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:

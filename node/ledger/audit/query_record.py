@@ -8,19 +8,23 @@ from dataclasses import dataclass
 from node.base.types import Digest
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies import store as studies
-from node.ledger.contracts.studies.types import Study
+from node.ledger.contracts.studies.types import PrivateStudy, Study
 from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.options import NamedTerms, parse_options
+from node.ledger.contracts.training.query_charges import account
 from node.ledger.contracts.training.types import Job, JobState, Proposed
 from node.ledger.errors import Unprovable
 from node.ledger.protocol import LATEST
 from node.ledger.state import Readable
 
+_PRIVATE = b'{"disclosure":"private",'
+"""How the plan of a private study begins."""
+
 
 @dataclass(frozen=True, slots=True)
 class QueryRecord:
-    """A query that is done. Only the state of its study can still change."""
+    """A query that is done. Only the state and the account of its study can still change."""
 
     id: Digest
     proposed: Proposed
@@ -32,6 +36,8 @@ class QueryRecord:
     plan: bytes
     incomplete: frozenset[str]
     """The columns with missing values at any owner."""
+    remaining_share: float | None
+    """In a private study, the part of this version's limit that no query has spent."""
 
 
 def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
@@ -49,4 +55,9 @@ def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
         raise Unprovable(f"the ledger has no study {options.study.hex()}")
     approvals = studies.approvals(all_studies, options.study, study)
     incomplete = frozenset(name for approval in approvals for name in approval.incomplete)
-    return QueryRecord(id_, proposed, options.aggregation.secure, job.model, options.study, study, plan, incomplete)
+    remaining = None
+    # The pages of other studies have no proofs of these keys.
+    if plan.startswith(_PRIVATE) and (private := all_studies.load(PrivateStudy, studies.private_key(options.study))):
+        remaining = max(0, private.privacy.limit - account(jobs, private.origin).spent) / private.privacy.limit
+    is_masked = options.aggregation.secure
+    return QueryRecord(id_, proposed, is_masked, job.model, options.study, study, plan, incomplete, remaining)
