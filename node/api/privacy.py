@@ -23,7 +23,7 @@ _ACTIVE = ("proposed", "preparing", "training")
 
 
 class Privacy:
-    """Privacy budgets, which limit what all training jobs together may reveal about a row or a person.
+    """Privacy budgets, which limit what training jobs and private studies together may reveal about a row or a person.
 
     Use `name` for this member's data sets and `owner/name` for others. Budgets need protocol version 2, and
     person-level ones version 3.
@@ -66,7 +66,7 @@ class Privacy:
 
         Args:
             name: The data set.
-            epsilon: The guarantee for all charged jobs together, including past ones.
+            epsilon: The guarantee for all charged jobs and queries together, including past ones.
             delta: The δ of that guarantee. Defaults to the current budget's, or 1e-5.
             unit: The column that identifies a person. The budget then covers all of a person's rows, and jobs must
                 have this `[privacy] unit`. Defaults to the unit of the current budget or of past spending, or to rows.
@@ -92,15 +92,15 @@ class Privacy:
         if limit < prior["spent"]:
             spent = epsilon_of(prior["spent"], delta)
             raise InvalidArgument(
-                f"jobs have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget cannot be lower; to "
-                f"allow no further jobs, set it to {spent:.4f}"
+                f"jobs and queries have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget cannot "
+                f"be lower; to allow no further jobs, set it to {spent:.4f}"
             )
         rows = [("data", data), ("budget", _guarantee(epsilon, delta, new_unit))]
         if current is not None:
             rows.append(("replaces", _guarantee(current["epsilon"], current["delta"], current["unit"])))
         rows.append(("remaining", further_jobs(largest_epsilon(limit - prior["spent"], delta))))
-        jobs = "private jobs" if new_unit is None else "private jobs with this unit"
-        rows.append(("effect", f"Only {jobs} may train on it. Keys and task results need your release."))
+        jobs = "private jobs and studies" + ("" if new_unit is None else " with this unit")
+        rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
         session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
         if unit is None:

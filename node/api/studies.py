@@ -199,17 +199,16 @@ class Studies:
         ) as (review, submit):
             if review["problems"]:
                 raise DaemonRefused("\n".join(review["problems"]))
-            published, words = (
-                _published(details, review),
-                f"Approve study {short(details['id'])} and answer its queries with your data?",
-            )
-            if (privacy := details.get("privacy")) and privacy["unit"]:
-                words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {short(details['id'])}?"
+            id_, privacy, published = short(details["id"]), details.get("privacy"), _published(details, review)
+            words = f"Approve study {id_} and answer its queries with your data?"
+            if privacy and privacy["unit"]:
+                words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
             allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
             notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
             question = Question(published, "your approval", words=words, notes=notes)
             if details.get("paused"):
-                words = f"{'Resume' if privacy else 'Accept that risk, and resume'} study {short(details['id'])} without the excluded persons?"
+                action = "Resume" if privacy else "Accept that risk, and resume"
+                words = f"{action} study {id_} without the excluded persons?"
                 question = Question(words=words, notes=notes if allow_without_me else tuple(review["notes"]))
             self._session.confirm(question)
             with commenting(comment):

@@ -6,6 +6,7 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
+from node.analytics.reports.format4.private.envelope import share_text
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
@@ -132,8 +133,11 @@ def _privacy_rows(privacy: StudyPrivacy) -> list[tuple[str, str]]:
             "disclosure",
             f"private: ε = {privacy['epsilon']:g}, δ = {privacy['delta']:g} per {describe_unit(privacy['unit'])}",
         ),
-        ("spent", f"{privacy['spent'] / privacy['limit']:.1%} (ε = {privacy['epsilon_spent']:.3g})"),
-        ("remaining", f"{privacy['remaining_share']:.1%}" + (", limited by a data set's budget" if is_capped else "")),
+        ("spent", f"{share_text(privacy['spent'] / privacy['limit'])} (ε = {privacy['epsilon_spent']:.3g})"),
+        (
+            "remaining",
+            share_text(privacy["remaining_share"]) + (", limited by a data set's budget" if is_capped else ""),
+        ),
     ]
 
 
@@ -141,8 +145,9 @@ def _guarantee(privacy: StudyPrivacy) -> list[str]:
     unit = privacy["unit"]
     one = "any one row" if unit is None else f"all rows with any one value of {unit}"
     return [
-        f"All results together are differentially private, with ε = {privacy['epsilon']:g} and δ = {privacy['delta']:g}: "
-        f"noise limits what anyone can learn about {one}. The smaller ε is, the stronger the protection. "
+        f"All results together are differentially private, with ε = {privacy['epsilon']:g} and "
+        f"δ = {privacy['delta']:g}: noise limits what anyone can learn about {one}. "
+        "The smaller ε is, the stronger the protection. "
         + (
             "A person with several rows is protected less."
             if unit is None

@@ -12,8 +12,9 @@ from node.operator.privacy_shapes import JobUse, PrivacyBudget
 
 commands = typer.Typer(
     no_args_is_help=True,
-    help="Limit what training may reveal about your data.\n\nA data set with a privacy budget can be used only by jobs "
-    "with differential privacy. The ledger charges each job when it is approved, and rejects an overdraft.",
+    help="Limit what training and statistics may reveal about your data.\n\nA data set with a privacy budget can be "
+    "used only by jobs and studies with differential privacy. The ledger charges each job when it is approved and each "
+    "query when it is asked, and rejects an overdraft.",
 )
 
 OwnDataSet = Annotated[str, typer.Argument(help="The name of one of your registered data sets.")]
@@ -25,7 +26,7 @@ def budget(
     context: typer.Context,
     dataset: OwnDataSet,
     epsilon: Annotated[
-        float | None, typer.Option(help="The ε of all jobs together, including those that were already charged.")
+        float | None, typer.Option(help="The ε of all jobs and queries together, including those already charged.")
     ] = None,
     delta: Annotated[
         float | None, typer.Option(help="The δ at which ε holds. Default: the current budget's, or 1e-5.")
@@ -62,8 +63,8 @@ def budget(
         lambda member: member.privacy.set_budget(dataset, epsilon=epsilon, delta=delta, unit=unit),
         yes=yes,
         json=json,
-        done=f"Set the privacy budget of {dataset} to ε = {epsilon:g}{_per(unit)}. To train on it, approve a private "
-        f"job with --dataset {dataset}.",
+        done=f"Set the privacy budget of {dataset} to ε = {epsilon:g}{_per(unit)}. To use it, approve a private "
+        f"job or study with --dataset {dataset}.",
     )
 
 
@@ -75,7 +76,7 @@ def show(
     ] = "",
     json: Json = False,
 ) -> None:
-    """Show privacy budgets, what each job spent, and who has the key.
+    """Show privacy budgets, what each job and query spent, and who has the key.
 
     A running job shows its whole charge. From protocol version 3, a job that has ended shows only the rounds in which
     the participant committed to an update.
@@ -137,7 +138,7 @@ def _print_budget(entry: PrivacyBudget) -> None:
     rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
     rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]
     if rows:
-        print_table("", ["job", "name", "participant", "state", "ε", "share of the budget"], rows)
+        print_table("", ["job or query", "name", "participant", "state", "ε", "share of the budget"], rows)
     if sum(use["cost"] for use in entry["charges"]) < entry["spent"]:
         print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
     if entry["key_holders"]:

@@ -14,6 +14,7 @@ from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
 from node.common.timestamps import iso
+from node.operator.study_shapes import StudyPrivacy
 
 StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
 OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
@@ -88,10 +89,11 @@ def propose(
         return outcome, await member.studies.get(outcome.id)
 
     outcome, study = call_member(context.obj, submit, yes=yes, json=json)
-    accept = " --accept-exact" if (study["plan"] or {}).get("disclosure") == "exact" else ""
+    level = (study["plan"] or {}).get("disclosure", "")
+    options = {"exact": "--data FILE --accept-exact", "private": "--dataset NAME"}.get(level, "--data FILE")
     done = (
         f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now run:\n"
-        f"lepton study approve {outcome.id[:8]} --data FILE{accept}"
+        f"lepton study approve {outcome.id[:8]} {options}"
     )
     report(outcome, as_json=json, done=done)
 
@@ -154,6 +156,9 @@ def approve(
     Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
     the study's queries without asking. The ledger records your row count and which of your columns have missing values.
 
+    A private study needs --dataset, with a privacy budget in the study's unit. The ledger then records only your number
+    of rows or persons.
+
     It stops if a value looks like an undeclared missing code, until you pass --missing or --real. The same goes for
     a rare level that it would add to an open column. It also stops if the data set differs in fewer than k rows from a
     version that another study uses.
@@ -190,7 +195,8 @@ def approve(
 
     outcome, approved = call_member(context.obj, submit, yes=yes, json=json)
     awaited = ", ".join(approved["awaited"])
-    next_step = f"Waiting for: {awaited}." if awaited else "Its analysts can now run: lepton stats count"
+    spend = " --spend 1%" if approved.get("privacy") else ""
+    next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: lepton stats count{spend}"
     shown = outcome if yes or json or not outcome.accepted else replace(outcome, notes=())
     report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
 
@@ -295,8 +301,8 @@ def withdraw(
 
     This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
     queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
-    approved. In an exact study, they always can. The other versions that you approved end too, unless you withdraw
-    your own pending amendment. To reject only another member's amendment, use `lepton study refuse`.
+    approved. In an exact or private study, they always can. The other versions that you approved end too, unless you
+    withdraw your own pending amendment. To reject only another member's amendment, use `lepton study refuse`.
 
     Example: lepton study withdraw 5be1
     """
@@ -306,7 +312,7 @@ def withdraw(
     choice = (
         WITHOUT_ALLOWED
         if allow_without_me
-        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact, it stays allowed."
+        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact or private, it stays allowed."
     )
     publish(
         context.obj,
@@ -342,7 +348,9 @@ def show(
         print_table(f"changes to study {details['compared_with'][:8]}", ["", ""], details["changes"] or [("none", "")])
     if details["queries"]:
         print_table(
-            "queries", ["id", "asked", "analyst", "query", "outcome"], list(map(_query_row, details["queries"]))
+            "queries",
+            ["id", "asked", "analyst", "query", "outcome"],
+            [_query_row(query, details.get("privacy")) for query in details["queries"]],
         )
         print_truncation_hint(details["queries"], "lepton stats show ID")
     for note in details["notes"]:
@@ -373,7 +381,8 @@ def _print_plan(study: Study) -> None:
     print_table("cohorts", ["", ""], cohorts)
 
 
-def _query_row(query: QuerySummary) -> tuple[str, ...]:
+def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, ...]:
+    from node.analytics.reports.format4.private.envelope import share_text
     from node.api.study_text import query_text, state_text
 
     outcome = state_text(query["state"], query["reason"])
@@ -381,6 +390,8 @@ def _query_row(query: QuerySummary) -> tuple[str, ...]:
         outcome = f"waiting for you: lepton stats approve {query['id'][:8]}"
     elif query["awaited"]:
         outcome = f"waiting for {', '.join(query['awaited'])}"
+    if privacy is not None:
+        outcome += "; refunded" if query["refunded"] else f"; spent {share_text(query['cost'] / privacy['limit'])}"
     return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], query_text(query["query"]), outcome
 
 

@@ -5,6 +5,7 @@ import typer
 from node.cli.basics import Json, print_json, print_table
 from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint, remote_status
 from node.operator import topics
+from node.operator.study_shapes import StudySummary
 
 
 def list_studies(context: typer.Context, json: Json = False) -> None:
@@ -28,7 +29,7 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
             else "paused"
             if study.get("paused")
             else study["state"],
-            f"{study['used']}/{study['quota']}",
+            f"{study['used']}/{study['quota']}" + _privacy(study),
             (study["amends"] or "")[:8],
             study["reason"],
         )
@@ -37,3 +38,8 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
     print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
     print_truncation_hint(studies, "lepton study show ID")
     print_pending_hint(context.obj)
+
+
+def _privacy(study: StudySummary) -> str:
+    privacy = study.get("privacy")
+    return "" if privacy is None else f", {100 * privacy['remaining_share']:.3g}% of ε = {privacy['epsilon']:g} left"

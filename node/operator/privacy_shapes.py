@@ -17,6 +17,8 @@ class LedgerCharge(JobUse):
 
     cost: int
     """The job's whole cost while it runs; after that, without the rounds that were refunded."""
+    study: str | None
+    """The private study of which `job` is a query; None for a training job."""
 
 
 class Charge(LedgerCharge):

@@ -24,7 +24,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 from node.analytics.reports.format4.private.envelope import share_text
 from node.api import Member
 from node.api.audit_wording import display_text
-from node.api.study_text import RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, query_text
+from node.api.study_text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE, query_text
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
@@ -94,6 +94,7 @@ class Pages:
         )
         self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
+        self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere)
         self._templates.filters.update(
             utc=_utc,

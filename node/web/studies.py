@@ -73,6 +73,10 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
     """What this member can approve a study with; None if it has nothing to decide."""
     if study["state"] != "proposed" or org not in study["awaited"]:
         return None
+    if privacy := study["privacy"]:
+        usable, budgets = await usable_data_sets(member, org), await member.privacy.show()
+        budgeted = {budget["data"] for budget in budgets if budget["unit"] == privacy["unit"]}
+        return {"usable": [data for data in usable if data in budgeted], "paths": []}
     paths = await asyncio.to_thread(offered_paths, request.app.state.folder) if may(request, "server.files") else []
     return {"usable": await usable_data_sets(member, org), "paths": paths}
 

@@ -103,7 +103,7 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
         owner, name = data_owner(data), data.partition("/")[2]
         action = "raise the budget" if owner == org else f"ask {owner} to raise the budget"
         raise OperatorRefusal(
-            f"the job needs {needs}, which would overdraw {total}: jobs have spent ε = "
+            f"the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = "
             f"{epsilon_of(budget.limit - remaining, delta):g}, and {further_jobs(largest_epsilon(remaining, delta))}. "
             f"{_propose_again(job, org, 'a smaller epsilon')}. Or {action}: "
             f"lepton privacy budget {name} --epsilon {enough:g}"
@@ -143,7 +143,11 @@ def key_holders(state: StateReader, data: str) -> list[str]:
 def _charges(state: StateReader, data: str) -> list[LedgerCharge]:
     entries = view(state, training.CONTRACT)
     jobs = ((charge, training.job(entries, charge.job)) for charge in privacy.charges(state, data, LISTED_MAX))
-    return [{**_use(job, charge.org), "cost": charge.cost} for charge, job in jobs if job is not None]
+    return [
+        {**_use(job, charge.org), "cost": charge.cost, "study": None if job.study is None else job.study.hex()}
+        for charge, job in jobs
+        if job is not None
+    ]
 
 
 def _uncharged(state: StateReader) -> Iterator[tuple[str, JobUse]]:
@@ -156,4 +160,6 @@ def _uncharged(state: StateReader) -> Iterator[tuple[str, JobUse]]:
 
 
 def _use(job: JobView, org: OrgId) -> JobUse:
-    return {"job": job.id.hex(), "name": job.name, "state": job.state.name.lower(), "org": org}
+    name = job.name if job.study is None else f"{job.name} in study {job.study.hex()[:8]}"
+    state = "running" if job.study is not None and job.active else job.state.name.lower()
+    return {"job": job.id.hex(), "name": name, "state": state, "org": org}

@@ -33,7 +33,7 @@ CLOCK_MARGIN_MS: Final = 5_000
 """Before the block time reaches a query's deadline, its analyst's `end-query` would count as a cancellation."""
 LOAD_S_MAX: Final = 3_600.0
 DATA_UNUSABLE: Final = (
-    "The data that it approved has changed, is gone or unreadable, or has a privacy budget that the study would bypass. "
+    "The data that it approved has changed, is gone or unreadable, or has a privacy budget. "
     "Its operator sees the cause with: lepton study show"
 )
 

@@ -31,20 +31,19 @@ def why_other_limit(study: StudyView) -> str | None:
 
 
 def budget_notes(state: StateReader, study: StudyView, data: str) -> list[str]:
-    """What approving a private study can cost a data set. It uses the budget's δ, because a large one hides a weak ε."""
+    """What approving a private study can cost a data set. ε is at the budget's δ: a large δ hides a weak ε."""
     budget = privacy.budget(state, data)
     if study.privacy is None or budget is None:
         return []
-    delta, cost, left = float(budget.delta), study.privacy.limit - study.spent, privacy.remaining(state, data)
+    delta, cost, left = float(budget.delta), max(study.privacy.limit - study.spent, 0), privacy.remaining(state, data)
     notes = [
-        f"further queries can cost {data} up to ε = {epsilon_of(max(cost, 0), delta):.3g} at δ = {delta:g}, which is "
-        f"{max(cost, 0) / budget.limit:.0%} of its budget of ε = {epsilon_of(budget.limit, delta):.3g}. Each is charged when it is "
-        f"asked, and {left / budget.limit:.0%} of the budget remains now"
+        f"the study can cost {data} up to ε = {epsilon_of(cost, delta):.3g} at δ = {delta:g}, which is "
+        f"{cost / budget.limit:.0%} of its budget of ε = {epsilon_of(budget.limit, delta):.3g}. Each query is charged "
+        f"when it is asked, and {left / budget.limit:.0%} of the budget remains now"
     ]
-    if cost > left:
+    if cost >= left:
         notes.append(
-            "WARNING: the study can use up that budget, which leaves nothing for other studies or training jobs, and "
-            "stops its queries at all sites"
+            "WARNING: the study can use up that budget, which leaves nothing for other studies or training jobs"
         )
     return notes
 

@@ -85,7 +85,12 @@ def recipe_with(**changes):
 )
 def test_values_max_applies_to_a_proposal(changes, values):
     job = SimpleNamespace(
-        study=None, state=JobState.PROPOSED, length=0, terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes))
+        study=None,
+        privacy_cost=None,
+        privacy_unit=None,
+        state=JobState.PROPOSED,
+        length=0,
+        terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes)),
     )
 
     assert EgressPolicy(values_max=values).violations(job) == []
@@ -99,7 +104,12 @@ def test_values_max_applies_to_a_proposal(changes, values):
 )
 def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, length, count):
     job = SimpleNamespace(
-        study=None, state=state, length=length, terms=SimpleNamespace(minimum=2, recipe=recipe_with())
+        study=None,
+        privacy_cost=None,
+        privacy_unit=None,
+        state=state,
+        length=length,
+        terms=SimpleNamespace(minimum=2, recipe=recipe_with()),
     )
 
     assert len(EgressPolicy(values_max=10).violations(job)) == count
@@ -123,6 +133,7 @@ def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violat
         study=None,
         aggregation=Aggregation(secure),
         privacy_cost=cost,
+        privacy_unit=None,
         terms=SimpleNamespace(minimum=minimum, recipe=b"{}"),
     )
 
@@ -138,7 +149,12 @@ def test_open_columns_can_be_forbidden(is_open, is_allowed):
         "training": {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 0.1},
         "seed": 0,
     }
-    job = SimpleNamespace(study=None, terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()))
+    job = SimpleNamespace(
+        study=None,
+        privacy_cost=None,
+        privacy_unit=None,
+        terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()),
+    )
 
     violations = EgressPolicy(allow_open_columns=is_allowed).violations(job)
 

@@ -1,0 +1,251 @@
+"""Private studies on members' daemons. The proposer and the analyst bypass the client's checks unless they use one."""
+
+import asyncio
+import html
+import shutil
+
+import pytest
+from typer.testing import CliRunner
+
+from node.analytics.spec.descriptive import Count, Crosstab
+from node.analytics.spec.plan import parse_plan
+from node.analytics.spec.recipe import encode_recipe
+from node.api import InvalidArgument
+from node.api.study_text import PRIVATE_LIMITS, RISKS
+from node.base.ports import LinkError
+from node.cli.main import lepton
+from node.engine.training.egress import EgressPolicy
+from node.engine.training.files import input_name
+from node.engine.training.requests import LeavesRequest
+from node.ledger.contracts import privacy, studies, training
+from node.ledger.contracts.studies import PrivacyLimit
+from node.ml.accounting import cost_of
+from node.operator import OperatorRefusal, StudyOptions
+from tests.members.test_web import dashboard
+from tests.members.test_web_studies import confirmed
+from tests.tools.sharing import add_rows, client
+from tests.tools.study_cluster import WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+COLUMNS = {
+    "id": {"kind": "numeric", "identifier": True},
+    "age": {"kind": "numeric", "range": (18.0, 100.0)},
+    "sex": {"kind": "categorical", "levels": ("F", "M")},
+}
+PLAN = {"disclosure": "private", "epsilon": 4.0, "columns": COLUMNS, "cohorts": {"all": {}}}
+LIMIT = cost_of(4.0)
+HONEST = PrivacyLimit(LIMIT, None)
+COUNT = Count(cost=LIMIT // 10)
+ROWS = 200
+
+
+def table_of(org):
+    """Two rows for each person. The first has no age."""
+    lines = (f"{org}-{at // 2},{20 + at % 60 if at else ''},{'FM'[at // 2 % 2]}\n" for at in range(ROWS))
+    return "id,age,sex\n" + "".join(lines)
+
+
+async def add_budgets(net, folder, unit=None):
+    for org in net.owners:
+        await add_rows(net.cluster, f"{org}/registry", table_of(org), folder)
+        call = privacy.SetBudget(f"{org}/registry", 2 * LIMIT, "1e-05")
+        method = ("set-budget", call) if unit is None else ("set-person-budget", privacy.SetPersonBudget(call, unit))
+        await net.submit(org, privacy.NAME, *method)
+
+
+async def approve(net, org):
+    return await net.approve(org, "", data_set=f"{org}/registry")
+
+
+async def start(net, folder):
+    await add_budgets(net, folder)
+    await net.propose(PLAN, HONEST)
+    for org in net.owners:
+        await approve(net, org)
+
+
+def spent(net, org="m1"):
+    return privacy.spent(net.cluster[org].up.store.state, f"{org}/registry")
+
+
+def count_draws(net, org):
+    """The list grows each time that the member has its worker compute noisy sums."""
+    data, draws = net.calls(org).data, []
+    contribute = data.contribute
+
+    async def counted(*arguments, **options):
+        draws.append(await contribute(*arguments, **options))
+        return draws[-1]
+
+    data.contribute = counted
+    return draws
+
+
+async def test_owners_reject_a_limit_or_unit_that_is_not_the_plans(tmp_path):
+    async with study_cluster(1) as net:
+        await add_budgets(net, tmp_path)
+        for plan, limit in (
+            (PLAN, None),
+            (PLAN, PrivacyLimit(LIMIT + 1, None)),
+            (PLAN | {"unit": "id"}, HONEST),
+            ({}, HONEST),
+            ({"disclosure": "exact"}, HONEST),
+        ):
+            await net.propose(plan, limit)
+            for options in (StudyOptions("rows.csv"), StudyOptions("", data_set="m1/registry")):
+                with pytest.raises(OperatorRefusal, match="The study is inconsistent"):
+                    await net.calls("m1").approve(net.id, options)
+            assert net.read("m1", "study", study=net.id.hex())["privacy"] is None
+
+        # Even an approval that bypassed those checks gets no answer.
+        used = (training.Used("m1/registry", 1, None),)
+        await net.submit("m1", studies.CONTRACT, "approve", studies.Approve(net.id, bytes(32), ROWS, used))
+        ask = studies.AskPrivate(net.id, "count", 3, encode_recipe(Count(), 2), 1)
+        assert (await net.ended(await net.submit(net.analyst, studies.CONTRACT, ask.method, ask)))["state"] == "refused"
+
+
+async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_computed(tmp_path):
+    async with study_cluster(1) as net:
+        await start(net, tmp_path)
+        draws = count_draws(net, "m1")
+
+        for changes, reason in (
+            ({"cost": 1}, "declares a privacy cost of 1, but"),
+            ({"recipe": encode_recipe(Count(), 2)}, "spends more than 0%"),
+            ({"rounds": 2, "recipe": encode_recipe(Count(cost=COUNT.cost, where=("age > 3",)), 2)}, "has 1 rounds"),
+        ):
+            summary = await net.ended(await net.ask(COUNT, **changes))
+            assert (summary["state"], summary["refunded"], reason in summary["reason"]) == ("refused", True, True)
+        # The engine checks again, whoever submitted the approval.
+        net.calls("m1").agent._why_paused = lambda: "held"
+        query = await net.ask(Count(cost=LIMIT), cost=1)
+        await net.submit("m1", training.CONTRACT, "approve", net.job(query).approval_for("m1"))
+
+        assert (await net.ended(query))["state"] == "failed"
+        assert (draws, spent(net)) == ([], 0)
+
+
+@pytest.mark.parametrize("owners", [2, 3], ids=["unmasked", "masked"])
+async def test_a_site_sends_one_message_for_a_charge_across_restarts_and_restores(tmp_path, owners):
+    commit = "commit-from" if owners == 2 else "commit-masked"
+    async with study_cluster(owners) as net:
+        await start(net, tmp_path)
+        inputs, backup = net.cluster["m1"].folder.inputs, tmp_path / "inputs"
+
+        async def until_committed(repeats):
+            """m1 has committed to its message, and m2 keeps the round from going on."""
+            hold, query = net.hold("m2", commit), await net.ask(COUNT, repeats=repeats)
+            await net.cluster.until(lambda: hold.reached.is_set() and has_committed(query), WAIT_S)
+            return hold, query
+
+        def has_committed(query):
+            job = net.job(query, "m1")
+            return job.training_round == 1 and any(entry.org == "m1" for entry in job.current.commitments)
+
+        hold, first = await until_committed(0)
+        with pytest.raises(LinkError):
+            await net.fetch("m2", "m1", LeavesRequest(first, 1, "m1", 0, 1, 0))
+        shutil.copytree(inputs, backup)
+        await net.cluster.kill("m1")
+        await net.cluster.restart("m1")
+        draws = count_draws(net, "m1")
+        hold.released.set()
+        result = (await net.result(first))["result"]
+        assert abs(result["count"] - owners * ROWS) < 7 * result["noise_sd"]
+        assert (len(draws), spent(net)) == (0, COUNT.cost)
+
+        # The backup has the message of the first query, which must not stand in for that of an equal one.
+        hold, second = await until_committed(1)
+        await net.cluster.kill("m1")
+        shutil.copy(backup / input_name(first, 1), inputs / input_name(second, 1))
+        await net.cluster.restart("m1")
+        later = count_draws(net, "m1")
+        summary = await net.ended(second)
+        assert (summary["state"], net.job(second).left_out[0].why) == ("failed", "input-lost")
+        assert (len(draws), later, summary["refunded"], spent(net)) == (1, [], True, COUNT.cost)
+
+
+async def test_cancelling_after_the_exchange_keeps_the_charge_and_new_noise_is_drawn(tmp_path):
+    async with study_cluster(2) as net:
+        await start(net, tmp_path)
+        draws, hold, query = count_draws(net, "m1"), net.hold("m2", "reduced"), await net.ask(COUNT)
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+
+        await net.submit(net.analyst, training.CONTRACT, "end-query", training.EndQuery(query))
+        hold.released.set()
+        await net.result(await net.ask(COUNT, repeats=1))
+
+        assert ((await net.ended(query))["refunded"], spent(net)) == (False, 2 * COUNT.cost)
+        first, second = draws
+        assert (first != second).any()
+
+
+async def test_the_egress_policy_applies_to_the_studys_whole_limit(tmp_path):
+    plan, by_site = parse_plan(PLAN), Crosstab(row="sex", column="site", cost=COUNT.cost)
+    assert not EgressPolicy(epsilon_max=4, k_min=50, allow_exact=False).study_violations(plan, 2)
+    assert not EgressPolicy(unit="id").study_violations(parse_plan(PLAN | {"unit": "id"}), 2)
+    assert EgressPolicy(epsilon_max=4).study_violations(parse_plan(PLAN | {"epsilon": 2.0, "delta": 0.1}), 2)
+    async with study_cluster(2) as net:
+        await start(net, tmp_path)
+        for repeats, (policy, reason) in enumerate(
+            [
+                (EgressPolicy(epsilon_max=3), "egress.epsilon_max is 3, but the study has ε = 4"),
+                (EgressPolicy(unit="id"), "egress.unit is id, but the study's ε is per row"),
+                (EgressPolicy(require_secure=True), "egress.require_secure is set"),
+                (EgressPolicy(contributors_min=2), "Ask without `site`"),
+            ]
+        ):
+            net.calls("m1").data._egress = policy
+            summary = await net.ended(await net.ask(by_site, repeats=repeats))
+            assert (summary["state"], reason in summary["reason"]) == ("refused", True)
+
+        await net.run(COUNT)
+        assert spent(net) == COUNT.cost
+
+
+async def test_an_owner_may_be_left_out_and_the_amendment_keeps_what_was_spent(tmp_path):
+    async with study_cluster(2) as net, client(net.cluster["m1"]) as m1:
+        await start(net, tmp_path)
+        await net.run(COUNT)
+        await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))
+
+        amended = (await m1.studies.amend(net.id.hex(), without=["m2"])).id
+        await m1.studies.approve(amended)
+
+        study = await m1.studies.get(amended)
+        assert (study["state"], study["privacy"]["spent"], study["privacy"]["units"]) == ("active", COUNT.cost, ROWS)
+        assert study["privacy"]["remaining"] == LIMIT - COUNT.cost
+
+
+async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_persons(tmp_path):
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, member, browser):
+        study = (await net.propose(PLAN | {"unit": "id"}, PrivacyLimit(LIMIT, "id"))).hex()
+        unready = html.unescape((await browser.open(f"/studies/{study}"))[2])
+        with pytest.raises(OperatorRefusal, match="needs one registered data set with a privacy budget"):
+            await net.approve("m1")
+        with pytest.raises(InvalidArgument, match="a file has none"):
+            await member.studies.approve(study, "rows.csv")
+        await add_budgets(net, tmp_path, "id")
+
+        page = html.unescape((await browser.open(f"/studies/{study}"))[2])
+        prompt = await confirmed(browser, "studies.approve", {"study": study, "data_set": "m1/registry"})
+        await net.run(COUNT)
+
+        async def run(*words):
+            done = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(m1.folder.root), *words])
+            return " ".join(done.output.split())
+
+        assert "lepton privacy budget NAME" in unready
+        assert all(PRIVATE_LIMITS in text and "ε = 4" in text and RISKS[0] not in text for text in (page, prompt))
+        assert "Confirm that id identifies a person" in prompt
+        assert "up to ε = 4 at δ = 1e-05, which is 50% of its budget" in prompt
+        assert net.read("m1", "study", study=study)["sites"]["m1"] == {
+            "rows": ROWS // 2,
+            "incomplete": [],
+            "data_sets": ["m1/registry"],
+        }
+        assert "done; spent 10%" in await run("study", "show")
+        assert "90% of ε = 4 left" in await run("study", "list")
+        assert f"count in study {study[:8]}" in await run("privacy", "show")
+        assert 'href="/queries/' in (await browser.open("/data"))[2]
