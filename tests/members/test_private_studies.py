@@ -211,6 +211,8 @@ async def test_an_owner_may_be_left_out_and_the_amendment_keeps_what_was_spent(t
         await net.submit("m2", studies.CONTRACT, "withdraw", studies.Withdraw(net.id, ""))
 
         amended = (await m1.studies.amend(net.id.hex(), without=["m2"])).id
+        with pytest.raises(InvalidArgument, match="a file has none"):
+            await m1.studies.approve(amended, "rows.csv")
         await m1.studies.approve(amended)
 
         study = await m1.studies.get(amended)
@@ -219,13 +221,11 @@ async def test_an_owner_may_be_left_out_and_the_amendment_keeps_what_was_spent(t
 
 
 async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_persons(tmp_path):
-    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, member, browser):
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, _, browser):
         study = (await net.propose(PLAN | {"unit": "id"}, PrivacyLimit(LIMIT, "id"))).hex()
         unready = html.unescape((await browser.open(f"/studies/{study}"))[2])
         with pytest.raises(OperatorRefusal, match="needs one registered data set with a privacy budget"):
             await net.approve("m1")
-        with pytest.raises(InvalidArgument, match="a file has none"):
-            await member.studies.approve(study, "rows.csv")
         await add_budgets(net, tmp_path, "id")
 
         page = html.unescape((await browser.open(f"/studies/{study}"))[2])

@@ -153,18 +153,18 @@ class Egress(_Strict):
     require_secure: Annotated[bool, Field(strict=True)] = False
     """Whether jobs must use secure aggregation. In a query, it applies to every printed group."""
     epsilon_max: Annotated[float, Field(ge=0.01, le=1000, strict=True)] | None = None
-    """Each job must use differential privacy, with at most this ε at `delta`."""
+    """Each job and study must use differential privacy, with at most this ε at `delta`."""
     delta: Annotated[float, Field(ge=1e-30, le=0.01, strict=True)] = DEFAULT_DELTA
     """The δ to which a job's guarantee is converted for the comparison with `epsilon_max`, so that a large δ gains it
     nothing."""
     unit: Annotated[str, Field(strict=True)] | None = None
-    """Each job must use person-level differential privacy, with this id column as its `[privacy] unit`."""
+    """Each job and study must use person-level differential privacy, with this id column as its `unit`."""
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
     """Each job's `minimum`, and the number of sites in every printed group of a query, must be at least this."""
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
     """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
     k_min: Annotated[int, Field(ge=1, strict=True)] = 1
-    """Each study's k, the smallest number of rows in a cell or cohort, must be at least this."""
+    """Each study's k, the smallest number of rows in a cell or cohort, must be at least this. A private study has no k."""
     allow_trees: Annotated[bool, Field(strict=True)] | None = None
     """Whether jobs may train boosted trees, whose histograms reveal more than averaged updates. By default they may,
     unless `k_min` is above 1."""

@@ -43,8 +43,8 @@ def why_not_budgeted(
     if len(used) != 1:
         return Refusal(
             "no-budget",
-            "A private study needs one registered data set with a privacy budget. Use `lepton data add`, `lepton data "
-            "register` and `lepton privacy budget`, then approve with --dataset NAME.",
+            "A private study needs one registered data set with a privacy budget. Run `lepton data add` and "
+            "`lepton privacy budget`, then approve with --dataset NAME.",
         )
     data = used[0].data
     if privacy.budget(ledger, data) is None:
