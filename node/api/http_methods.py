@@ -72,10 +72,11 @@ _AMENDMENTS = {
     "study": StudyId,
     "text": StudyText,
     **dict.fromkeys(("without", "where", "complete", "levels", "numeric", "missing"), Texts),
-    **dict.fromkeys(("cuts", "time_grids", "exposures", "derive", "dates"), Texts),
+    **dict.fromkeys(("cuts", "time_grids", "exposures", "derive", "dates", "ranges"), Texts),
     "cohort": Text | None,
     "k": Number | None,
     "disclosure": Text | None,
+    "epsilon": float | None,
 }
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
 _MODEL_OPTIONS: dict[str, Any] = {

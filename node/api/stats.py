@@ -17,12 +17,13 @@ from node.analytics.reports.build import build_report
 from node.analytics.reports.format4.private.envelope import share_text, with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
+from node.analytics.spec.survival import KaplanMeier
 from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.forecast import forecast_report
 from node.api.queries import Queries
-from node.api.query_requests import QueryRequest
+from node.api.query_requests import QueryRequest, columns
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study
 from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_unaffordable
@@ -95,9 +96,21 @@ class Stats(Queries):
         """Return the state of the query with this id or prefix."""
         return await self._session.client.query(topics.QUERY, query=(await self._session.find("query", query)).hex())
 
-    async def result(self, query: str) -> StatsResult:
-        """Return the result of an earlier query, for free. Waits if it is still running."""
-        return await self._result((await self._session.find("query", query)).hex())
+    async def result(self, query: str, *, at: Sequence[float] = ()) -> StatsResult:
+        """Return the result of an earlier query, for free. Waits if it is still running.
+
+        `at` states the finished survival curves of a private study at other times.
+        """
+        id_ = (await self._session.find("query", query)).hex()
+        if not len(at):
+            return await self._result(id_)
+        summary = await self.get(id_)
+        fields = summary["query"] or {}
+        if (fields.get("kind"), summary["state"]) != ("km", "done") or not summary["cost"]:
+            raise InvalidArgument("`at` needs finished survival curves of a private study; otherwise ask `km` again")
+        request = QueryRequest(lambda _: KaplanMeier.model_validate(fields | {"at": tuple(at)}), columns())
+        moved = request.query(plan_of(await Studies(self._session).get(summary["study"])))
+        return await self._result(id_, moved.model_dump(include={"at"}))
 
     async def approve(self, query: str, *, comment: str = "") -> Outcome:
         """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
