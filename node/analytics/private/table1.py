@@ -202,7 +202,7 @@ class PrivateTable1(PrivateProcedure):
         ]
 
     def _choose_norm(self, states: Sequence[_States], windows: Sequence[_Window]) -> Steps[float]:
-        """One step above the largest norm that is common enough to show through the noise."""
+        """The largest norm that is common enough to show through the noise."""
 
         def cells(frame: Frame) -> Vectors:
             values = self._vectors(frame, states, windows)[1]
@@ -212,7 +212,7 @@ class PrivateTable1(PrivateProcedure):
         peaks = [max(each.high - each.centre, each.centre - each.low) / each.scale for each in windows]
         worst = math.sqrt(math.fsum(peak * peak for peak in (*peaks, *(each.weight for each in states))))
         common = np.flatnonzero(total.values[: np.searchsorted(_NORMS, worst) + 1] > 3 * total.sd)
-        return min(float(_NORMS[min(common[-1] + 1, len(_NORMS) - 1)]), worst) if common.size else worst
+        return min(float(_NORMS[max(common[-1], 1)]), worst) if common.size else worst
 
     def _vectors(self, frame: Frame, states: Sequence[_States], windows: Sequence[_Window]) -> tuple[Indices, Floats]:
         """In the part for its group, a row's weighted indicators, and then its scaled values."""

@@ -1,0 +1,125 @@
+"""Kaplan-Meier curves and the log-rank test from noisy counts on a grid. The delta method adds the noise.
+
+Negative counts stay as they are, because raising them to zero would bias the curve.
+"""
+
+import math
+from bisect import bisect_right
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from node.analytics.reports.format1.numbers import stable
+from node.analytics.reports.format4.inputs import Result
+from node.analytics.reports.format4.private.estimates import (
+    PROBABILITY_NOISE_MAX,
+    Estimate,
+    Floats,
+    chi_square,
+    is_visible,
+)
+from node.analytics.reports.format4.private.noise import Z_95
+
+_ROWS_MIN: Final = 1e-6
+_RANK_TOLERANCE: Final = 1e-9
+
+
+@dataclass(frozen=True, slots=True)
+class Curve:
+    """A group's survival at the grid's first times. It ends where noise swamps the number at risk."""
+
+    grid: tuple[float, ...]
+    at_risk: tuple[float, ...]
+    steps: tuple[Estimate, ...]
+    grid_effects: tuple[float, ...]
+    """For each step, about the most that the unknown order of events and censorings in the gaps could change it."""
+
+    def at(self, time: float) -> Estimate:
+        """Between two grid times, the value is interpolated, and the interval covers those of both."""
+        later = bisect_right(self.grid, time)
+        if later <= len(self.steps) and self.grid[later - 1] == time:
+            return self.steps[later - 1]
+        if later >= len(self.steps):
+            return Estimate()
+        before, after = self.steps[later - 1 : later + 1]
+        part = (time - self.grid[later - 1]) / (self.grid[later] - self.grid[later - 1])
+        value = (1 - part) * (before.value or 0) + part * (after.value or 0)
+        return Estimate(value, after.ci_low, before.ci_high, after.std_error, after.noise_std_error)
+
+    def medians(self) -> tuple[float | None, float | None, float | None]:
+        """The interpolated median, and its limits widened to the grid. None is not reached within the curve."""
+        middle, low, high = (
+            next((at for at, step in enumerate(self.steps) if stable(getattr(step, name)) <= 0.5), None)
+            for name in ("value", "ci_low", "ci_high")
+        )
+        median = None if middle is None else self.grid[middle]
+        if middle:
+            before, after = (step.value or 0 for step in self.steps[middle - 1 : middle + 1])
+            median = self.grid[middle] - (self.grid[middle] - self.grid[middle - 1]) * (0.5 - after) / (before - after)
+        return median, None if low is None else self.grid[max(low - 1, 0)], None if high is None else self.grid[high]
+
+
+def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, sd: float) -> Curve:
+    """Without noise, the values and intervals are those of R's `survfit` for the rounded times."""
+    risk, cells = _at_risk(events + censored), 2 * np.arange(len(grid), 0, -1)
+    # The first test keeps out empty groups. A strict one at later times would end mostly the curves that fall fast.
+    end = _visible(risk, sd / 2 * np.sqrt(cells)) if is_visible(risk[0], sd * math.sqrt(cells[0])) else 0
+    rows, deaths = risk[:end], events[:end]
+    left = np.maximum(rows - deaths, _ROWS_MIN)
+    survival, greenwood = np.cumprod(left / rows), np.cumsum(deaths / (rows * left))
+    # By a count up to time k, log S(k) has the derivative greenwood, less 1 / left for an event. By a later count, it
+    # has greenwood[k].
+    squares = np.cumsum((greenwood - 1 / left) ** 2 + greenwood**2) + (cells[:end] - 2) * greenwood**2
+    noise = sd * survival * np.sqrt(squares)
+    end = next((at for at, each in enumerate(noise.tolist()) if stable(each) > PROBABILITY_NOISE_MAX), end)
+    survival = survival[:end]
+    monotone = np.clip((np.minimum.accumulate(survival) + np.maximum.accumulate(survival[::-1])[::-1]) / 2, 0, 1)
+    steps = tuple(
+        map(_step, monotone.tolist(), np.maximum.accumulate(np.maximum(greenwood, 0)).tolist(), noise.tolist())
+    )
+    # Those censored at the grid's end include all later ones, which are in no gap.
+    inner = np.append(0.0, censored[:-1])[:end]
+    effects = monotone * np.maximum(np.cumsum(deaths[:end] * inner / (2 * rows[:end] ** 2)), 0)
+    return Curve(grid, tuple(risk.tolist()), steps, tuple(effects.tolist()))
+
+
+def log_rank(events: Floats, censored: Floats, sd: float) -> Result | None:
+    """The test for one row of counts per group. It leaves out groups and late times that may have nobody at risk."""
+    risk, size = _at_risk(events + censored), events.shape[1]
+    kept = [is_visible(rows, sd * math.sqrt(2 * size)) for rows in risk[:, 0]]
+    events, risk, groups = events[kept], risk[kept], sum(kept)
+    end = _visible(risk.sum(axis=0), sd * np.sqrt(2 * groups * np.arange(size, 0, -1)))
+    if groups < 2 or not end:
+        return None
+    events, rows = events[:, :end], risk[:, :end].sum(axis=0)
+    deaths, shares = events.sum(axis=0), risk[:, :end] / rows
+    excess = (events - deaths * shares).sum(axis=1)
+    weights = deaths * (rows - deaths) / np.maximum(rows - 1, 1)
+    sampling = np.diag(shares @ weights) - (shares * weights) @ shares.T
+    # The derivatives of each group's excess by each group's counts at each time.
+    own = np.eye(groups)[:, :, None] - shares[:, None, :]
+    through_risk = -np.cumsum(own * (deaths / rows), axis=2)
+    slopes = np.hstack([own + through_risk, through_risk]).reshape(groups, -1)
+    noise = slopes @ slopes.T + 2 * (size - end) * through_risk[:, :, -1] @ through_risk[:, :, -1].T
+    values, vectors = np.linalg.eigh(sampling)
+    values, vectors = np.linalg.eigh((vectors * np.maximum(values, 0)) @ vectors.T + sd * sd * noise)
+    used = values > _RANK_TOLERANCE * values[-1]
+    return chi_square(math.fsum((excess @ vectors)[used] ** 2 / values[used]), int(used.sum())) if used.any() else None
+
+
+def _step(value: float, greenwood: float, noise_se: float) -> Estimate:
+    """Adds the noise in quadrature to each side of the log interval."""
+    error = math.sqrt(greenwood)
+    factor, margin = math.exp(min(Z_95 * error, 50)), Z_95 * noise_se
+    low, high = value - math.hypot(value - value / factor, margin), value + math.hypot(value * factor - value, margin)
+    return Estimate(value, max(low, 0.0), min(high, 1.0), math.hypot(value * error, noise_se), noise_se)
+
+
+def _at_risk(counts: Floats) -> Floats:
+    return np.flip(np.cumsum(np.flip(counts, -1), -1), -1)
+
+
+def _visible(risk: Floats, sds: Floats) -> int:
+    """The number of times before noise swamps the number at risk."""
+    return next((at for at, each in enumerate(zip(risk, sds, strict=True)) if not is_visible(*each)), len(risk))
