@@ -5,41 +5,49 @@ largest, up to 1, that keeps the row's score and information within their norms,
 In a model of an event, w doesn't depend on the outcome, and so adds no bias. Otherwise it also limits large residuals.
 
 The search rounds improve the point, the basis and the norms. The final rounds keep the basis and the norms, and are
-averaged. See docs/internals/private-statistics.md.
+averaged. See docs/internals/private-regression.md.
 """
 
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import reduce
-from typing import Any, Final
+from typing import Final
 
 import numpy as np
 
 from node.analytics.private.mechanism import NORM_MAX, NORM_MIN
-from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
+from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps, Vectors
 from node.analytics.private.regression.scaling import Summary, octaves
 from node.analytics.private.regression.spectrum import Spectrum, decompose
 from node.analytics.queries.regression.algebra import Array, apply, dot, from_triangle, log, multiply, triangle_size
 from node.analytics.sums.frame import Frame
 
-SEARCH_ROUNDS: Final = 5
+SEARCH_ROUNDS: Final = 6
 FINAL_ROUNDS: Final = 3
 # Parts of the fit's cost, each divided evenly among its rounds.
-SEARCH_SCORE: Final = 0.12
-SEARCH_INFORMATION: Final = 0.18
-FINAL_SCORE: Final = 0.42
-FINAL_INFORMATION: Final = 0.21
-MEAT: Final = 0.06
+SEARCH_SCORE: Final = 0.14
+SEARCH_INFORMATION: Final = 0.16
+FINAL_SCORE: Final = 0.32
+FINAL_INFORMATION: Final = 0.32
+MEAT: Final = 0.05
 WEIGHTS: Final = 0.01
 RESIDUALS: Final = 0.12
 """Taken off the top in a linear model of a number, for histograms of the scores. Half is for the last one."""
+JUMP_SQUARED_MAX: Final = 3.0
+"""An indicator's squared effect on z, relative to `Norms.leverage`."""
+_NUMBER_VARIANCE: Final = 0.06
+"""The tails of a number's residuals add about as much noise as an event with this variance has."""
 
-_OCTAVES: Final = 20
-_HEADROOM: Final = 64.0
+_BINS: Final = 32
+_HEADROOM: Final = 32.0
 """A histogram of the scores reaches this far above the current norm."""
-_STRETCH_MAX: Final = 30.0
-"""How far one round can stretch a direction of the basis."""
+_SEARCH_MARGIN: Final = 0.7
+_TAIL_MARGIN: Final = 1.5
+"""The final norm, relative to the longest scores that the histogram shows. Rarer, longer ones hide in its noise."""
+_EIGENVALUE_MIN: Final = 1e-3
+"""Limits how far one round stretches a direction of the basis."""
+_STEP_TRUST_MIN: Final = 0.3
 _STEP_MAX: Final = 2.0
 """The largest change of the log odds in one step: for an indicator, and as a root mean square."""
 
@@ -49,6 +57,7 @@ class Model:
     """What the fit needs to know about a query."""
 
     size: int
+    has_intercept: bool
     is_logistic: bool
     is_event: bool
     """Whether the outcome is 0 or 1."""
@@ -60,7 +69,7 @@ class Model:
     @property
     def lengths(self) -> tuple[int, ...]:
         """As in `PrivateProcedure`."""
-        matrix, scores = triangle_size(self.size), 0 if self.is_event else _OCTAVES
+        matrix, scores = triangle_size(self.size), 0 if self.is_event else _BINS
         step = self.size + matrix
         search = (*[step + scores] * SEARCH_ROUNDS, *[scores] * bool(scores))
         return (*search, *[step] * (FINAL_ROUNDS - 1), step + matrix + 1)
@@ -75,17 +84,18 @@ class Norms:
     """The bounds on a row. They grow as the noise shrinks, so that fewer rows are downweighted."""
 
     length: float
-    """For w |z|, if the outcome is an event."""
+    """For w |z|."""
     leverage: float
     """For w |z|², times the row's variance relative to the average."""
 
     @staticmethod
-    def choose(size: int, units: float, variance: float, noise: float) -> "Norms":
-        """`variance` is that of an event, and `noise` the standard deviation of a sum of norm 1 at the whole cost."""
+    def choose(model: Model, units: float, event_rate: float, noise: float) -> "Norms":
+        """`noise` is the standard deviation of a sum of norm 1 at the whole cost. The constants are from simulations."""
+        size, variance = model.size, event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE
         score = math.sqrt(units * variance / size) / noise
         information = units / (noise * size * math.sqrt(size))
         return Norms(
-            math.sqrt(size * max(1, 0.6 * score)), 1.5 * size * math.sqrt(max(1, information / 12))
+            math.sqrt(size * max(1, 2.2 * math.sqrt(score) - 1.6)), 1.5 * size * math.sqrt(max(1, information / 12))
         )
 
 
@@ -102,6 +112,8 @@ class Point:
     """The average variance of a logistic model's outcome, and else 1."""
     score_norm: float
     information_norm: float
+    length_max: float
+    """For w |z|, apart from the limit on the residual. Infinite for an event, whose score's norm implies it."""
 
     def score(self, share: float) -> NoisySum:
         """The sum of w r z."""
@@ -131,30 +143,33 @@ class Point:
         return NoisySum(triangle_size(self.model.size), 1.0, self.model.part(MEAT), contributions)
 
     def lost_weight(self) -> NoisySum:
-        """The sum of 1 - w."""
-        return NoisySum(1, 1.0, self.model.part(WEIGHTS), lambda frame: 1 - self._rows(frame)[1][:, None])
+        """The sum of 1 - w. A row in which the model is undefined has no weight."""
+        return NoisySum(
+            1, 1.0, self.model.part(WEIGHTS), lambda frame: 1 - np.nan_to_num(self._rows(frame)[1])[:, None]
+        )
 
     def score_lengths(self, share: float) -> NoisySum:
-        """A histogram of the scores' lengths before they are limited, in octaves."""
+        """A histogram of the scores' lengths before they are limited, in half octaves."""
 
-        def contributions(frame: Frame) -> tuple[Any, float]:
+        def contributions(frame: Frame) -> Vectors:
             z, weights, residuals, _ = replace(self, score_norm=math.inf)._rows(frame)
             lengths = np.sqrt(_column_sums(z * z)) * weights * np.abs(residuals)
-            return octaves(lengths / (_HEADROOM * self.score_norm), _OCTAVES), 1.0
+            return octaves(np.square(lengths / (_HEADROOM * self.score_norm)), _BINS), 1.0
 
-        return NoisySum(_OCTAVES, 1.0, share * RESIDUALS * self.model.share, contributions)
+        return NoisySum(_BINS, 1.0, share * RESIDUALS * self.model.share, contributions)
 
     def _rows(self, frame: Frame) -> tuple[Array, Array, Array, Array]:
+        """Each row's z, as a column, and its weight, residual and variance."""
         design, outcome = self.model.read(frame)
         z = multiply(self.basis.T, design)
         means, variances = _column_sums(z * self.coefficients[:, None]), np.ones(frame.rows)
         if self.model.is_logistic:
             means = 1 / (1 + np.exp(-means))
             variances = means * (1 - means)
-        residuals, squares = outcome - means, _column_sums(z * z)
+        residuals, lengths = outcome - means, np.sqrt(_column_sums(z * z))
         largest = np.maximum(means, 1 - means) if self.model.is_event else np.abs(residuals)
-        excess = np.maximum(np.sqrt(squares) * largest / self.score_norm, squares * variances / self.information_norm)
-        return z, 1 / np.maximum(excess, 1), residuals, variances
+        excess = np.maximum(largest / self.score_norm, lengths * variances / self.information_norm)
+        return z, 1 / np.maximum(lengths * np.maximum(excess, 1 / self.length_max), 1), residuals, variances
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +183,8 @@ class Fit:
     """The covariance that the noise adds."""
     swamped: Array
     """The part of the total covariance in directions whose information cannot be told from zero."""
+    step: Array
+    """From the mean of the final rounds' points to the estimate."""
     drift: Array
     """The difference between the last round's estimate and that of the final rounds before it."""
     drift_noise: Array
@@ -175,17 +192,25 @@ class Fit:
     mean_weight: float
 
 
-def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array, *, has_intercept: bool) -> Steps[Fit]:
+def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array) -> Steps[Fit]:
     """`basis` and `jumps` are from `standardize`."""
     centre, units = summary.outcome.centre, summary.units
     variance, start = 1.0, np.zeros(model.size)
     if model.is_logistic:
         centre = min(max(centre, 1e-6), 1 - 1e-6)
-        variance = centre * (1 - centre) if has_intercept else 1 / 4
-    if has_intercept:
+        variance = centre * (1 - centre) if model.has_intercept else 1 / 4
+    if model.has_intercept:
         start[0] = log(centre / (1 - centre)) if model.is_logistic else centre
     residual = max(centre, 1 - centre) if model.is_event else 2 * summary.outcome.scale + abs(centre - start[0])
-    point = Point(model, basis, start, variance, norms.length * residual, norms.leverage * variance)
+    point = Point(
+        model,
+        basis,
+        start,
+        variance,
+        _bounded(norms.length * residual),
+        norms.leverage * variance,
+        math.inf if model.is_event else norms.length,
+    )
     # Each row is an indicator's jump, as a change of z.
     moves = np.diag(jumps)
     for _ in range(SEARCH_ROUNDS):
@@ -193,35 +218,33 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
         score, information, *lengths = yield (*sums, *[point.score_lengths(0.5 / SEARCH_ROUNDS)] * (not model.is_event))
         point, moves = _search(point, moves, units, score, information)
         if lengths:
-            point = _with_norm(point, *lengths, 1.0)
+            point = _with_norm(point, *lengths, _SEARCH_MARGIN)
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
-        point = _with_norm(point, last, TAIL)
+        point = _with_norm(point, last, _TAIL_MARGIN)
     return (yield from _average(point, moves, units))
-
-
-TAIL = 2.0
 
 
 def _search(point: Point, moves: Array, units: float, score: NoisyTotal, total: NoisyTotal) -> tuple[Point, Array]:
     """One step of Newton's method, and of whitening. Each is shrunk towards no change as far as noise explains it."""
     size, scale = point.model.size, units * point.variance
     identity, sd = np.eye(size), total.sd / scale
-    # The ridge keeps the rows of a rare level within the norm, which no stretching could make up for.
-    ridge = multiply(moves.T, moves) * (point.variance / point.information_norm)
-    change = _matrix(total.values, size) / scale + ridge - identity
-    trust = _trust(change.ravel(), sd * sd * triangle_size(size))
-    padded = decompose(identity + trust * change)
-    floor = trust * sd * math.sqrt(size / 2)
-    stretch = 1 / np.sqrt(np.maximum(padded.values, min(max(floor, 1 / (_STRETCH_MAX * _STRETCH_MAX)), 1)))
-    information = decompose(identity + trust * change - ridge)
-    values, damping = np.maximum(information.values, 0), sd * 2
-    inverse = information.matrix(np.maximum(values, damping) / (values * values + np.square(damping) * (1 + (values < damping))))
-    step = apply(inverse, score.values) / scale * max(_trust(score.values, score.sd * score.sd * size), 0.3)
+    # Without the ridge, a rare level's direction would be stretched until its rows had no weight.
+    ridge = multiply(moves.T, moves) * (point.variance / (JUMP_SQUARED_MAX * point.information_norm))
+    surprise = _matrix(total.values, size) / scale + ridge - identity
+    trust = _trust(surprise.ravel(), sd * sd * triangle_size(size))
+    information = decompose(identity + trust * surprise - ridge)
+    values = np.maximum(information.values, 2 * sd)
+    step = apply(information.matrix(values / (values * values + 4 * sd * sd)), score.values) / scale
+    step *= max(_trust(score.values, score.sd * score.sd * size), _STEP_TRUST_MIN)
     coefficients = point.coefficients + _limited(step, point, moves)
-    change = padded.matrix(stretch)
-    coefficients = apply(padded.matrix(1 / stretch), coefficients)
-    return replace(point, basis=multiply(point.basis, change), coefficients=coefficients), multiply(moves, change)
+
+    padded = decompose(identity + trust * surprise)
+    floor = min(max(trust * sd * math.sqrt(size / 2), _EIGENVALUE_MIN), 1)
+    roots = np.sqrt(np.clip(padded.values, floor, 1 / _EIGENVALUE_MIN))
+    change = padded.matrix(1 / roots)
+    moved = replace(point, basis=multiply(point.basis, change), coefficients=apply(padded.matrix(roots), coefficients))
+    return moved, multiply(moves, change)
 
 
 def _trust(values: Array, noise: float) -> float:
@@ -240,15 +263,18 @@ def _limited(step: Array, point: Point, moves: Array) -> Array:
 
 
 def _with_norm(point: Point, lengths: NoisyTotal, margin: float) -> Point:
-    """Move the score's norm to the top of the highest octave that stands out from the noise."""
+    """Move the score's norm to the top of the highest bin that stands out from the noise."""
     counts = lengths.values / lengths.sd
-    top = int(np.argmax(counts > min(4, max(counts.max() * 0.99, 2.5))))
-    if not counts[top] > 2.5:
+    if not counts.max() > 2.5:
         return point
+    top = int(np.argmax(counts >= min(counts.max(), 4)))
     while top and counts[top - 1] > 2:
         top -= 1
-    norm = math.ldexp(margin * _HEADROOM * point.score_norm, -top)
-    return replace(point, score_norm=min(max(norm, NORM_MIN), NORM_MAX))
+    return replace(point, score_norm=_bounded(margin * _HEADROOM * point.score_norm * math.sqrt(math.ldexp(1, -top))))
+
+
+def _bounded(norm: float) -> float:
+    return min(norm, NORM_MAX) if norm > NORM_MIN else NORM_MIN
 
 
 def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
@@ -265,7 +291,8 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
         floor = _floor(information, sd)
         inverse = information.matrix(1 / np.maximum(information.values, floor))
         step = apply(inverse, scores / done)
-        point = replace(point, coefficients=points / done + (step if done == FINAL_ROUNDS else _limited(step, point, moves)))
+        taken = step if done == FINAL_ROUNDS else _limited(step, point, moves)
+        point = replace(point, coefficients=points / done + taken)
     meat, lost = others
     spectrum, squared_norm = decompose(_matrix(meat.values, size)), point.score_norm * point.score_norm
     middle = spectrum.matrix(np.maximum(spectrum.values, meat.sd / 2) * squared_norm)
@@ -278,6 +305,7 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
         _sandwich(inverse, middle),
         _sandwich(inverse, noise),
         _sandwich(weak, middle + noise),
+        step,
         apply(inverse, score.values),
         _sandwich(inverse, noise * (FINAL_ROUNDS * FINAL_ROUNDS / (FINAL_ROUNDS - 1))),
         min(max(1 - float(lost.values[0]) / units, 0), 1),
@@ -287,8 +315,8 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
 def _floor(information: Spectrum, sd: float) -> float:
     """The eigenvalue that noise alone rarely exceeds, given how many directions could be without information."""
     values = information.values
-    weak = np.count_nonzero(values < sd * (2 + math.sqrt(2 * len(values))))
-    return sd * (1.5 + math.sqrt(2 * max(weak, 1)))
+    weak = np.count_nonzero(values < sd * 3)
+    return sd * (0.6 + math.sqrt(2 * max(weak, 1)))
 
 
 def _sandwich(bread: Array, meat: Array) -> Array:

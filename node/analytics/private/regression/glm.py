@@ -1,23 +1,32 @@
 """Private linear and logistic regression: the rounds, the result and the forecast."""
 
 import math
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.procedure import Forecast, PrivateProcedure, Steps
-from node.analytics.private.regression.fit import FINAL_SCORE, Fit, Model, Norms, fit
-from node.analytics.private.regression.scaling import Scaling, standardize
+from node.analytics.private.regression.fit import (
+    FINAL_INFORMATION,
+    FINAL_SCORE,
+    JUMP_SQUARED_MAX,
+    Fit,
+    Model,
+    Norms,
+    fit,
+)
+from node.analytics.private.regression.scaling import Scaling, is_binary, standardize
 from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize
 from node.analytics.queries.regression.contrasts import parse_contrast
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.fitted import finite
 from node.analytics.spec.formula.checks import check_model
-from node.analytics.spec.formula.levels import event_code, has_event
+from node.analytics.spec.formula.levels import declared_levels, event_code
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Glm, term_label
+from node.analytics.spec.regression import Glm, Variable, term_label
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 
@@ -25,7 +34,11 @@ PARAMETERS_MAX: Final = 50
 _SWAMPED_FROM: Final = 0.5
 """An estimate is withheld if this much of its variance comes from directions without information."""
 _DRIFT_MAX: Final = 4.0
-"""In standard deviations of the noise."""
+"""The last round may move an estimate by this many standard deviations of its noise."""
+_EVENT_RATE: Final = 0.25
+_RESIDUAL_NORM: Final = 4.0
+_INFORMATION_EFFECT: Final = 8.0
+"""This and `_RESIDUAL_NORM` match the forecast to simulations."""
 
 
 class PrivateGlm(PrivateProcedure):
@@ -53,30 +66,60 @@ class PrivateGlm(PrivateProcedure):
             raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
         self._contrasts = [(text, parse_contrast(text, names)) for text in query.contrasts]
         is_logistic, share = query.family == "binomial", 1 - self._scaling.share
-        self._model = Model(len(names), is_logistic, has_event(plan, query), self._read, share)
+        self._model = Model(len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share)
 
     @property
     def lengths(self) -> tuple[int, ...]:
         return (*self._scaling.lengths, *self._model.lengths)
 
     def steps(self) -> Steps[Result]:
-        summary = yield from self._scaling.steps()
-        variance = summary.outcome.scale * summary.outcome.scale if self._model.is_event else _VARIANCE
-        norms = Norms.choose(self._model.size, summary.units, variance, self.noise_sd(1, 1))
-        basis, jumps = standardize(self.analysis, self._query, summary, math.sqrt(norms.leverage))
-        found = yield from fit(self._model, summary, norms, basis, jumps, has_intercept=self._query.intercept)
-        return self._describe(found) | {"units": summary.units}
+        model, summary = self._model, (yield from self._scaling.steps())
+        rate = summary.outcome.centre
+        norms = Norms.choose(model, summary.units, rate, self.noise_sd(1, 1))
+        basis, jumps = standardize(self.analysis, self._query, summary, math.sqrt(JUMP_SQUARED_MAX * norms.leverage))
+        found = yield from fit(model, summary, norms, basis, jumps)
+        return self._describe(found, np.where(jumps > 0, jumps, 1) / np.diag(basis)) | {
+            "units": summary.units,
+            "mean_weight": finite(found.mean_weight),
+            "is_outcome_rare": model.is_event and min(rate, 1 - rate) * summary.units < 3 * summary.count_sd,
+            "residual_limit": None if model.is_event else found.point.score_norm / math.sqrt(model.size),
+        }
 
     def forecast(self, units: int) -> list[Forecast]:
-        return []
+        """For uncorrelated covariates, equally frequent levels, and events in a quarter of the rows."""
+        model, units = self._model, max(units, 1)
+        norms = Norms.choose(model, units, _EVENT_RATE, self.noise_sd(1, 1))
+        deviation = math.sqrt(_EVENT_RATE * (1 - _EVENT_RATE)) if model.is_event else 1
+        norm = norms.length * ((1 - _EVENT_RATE) / deviation if model.is_event else _RESIDUAL_NORM)
+        ratio = self.noise_sd(norm, model.part(FINAL_SCORE)) / math.sqrt(units)
+        ratio *= 1 + _INFORMATION_EFFECT * self.noise_sd(norms.leverage, model.part(FINAL_INFORMATION)) / units
+        error = (1 / deviation if model.is_logistic else deviation) / math.sqrt(units)
+        rows = []
+        for column in self._design.columns[self._query.intercept and bool(self._query.terms) :]:
+            levels = [self._level_count(self._query.variables[at]) for at, _ in column.parts]
+            own = error * math.prod(math.sqrt(2 * each) for each in levels if each)
+            quantity = f"{'log odds' if model.is_logistic else 'coefficient'} of {column.name}"
+            units_of = ["per SD"] * (not all(levels)) + ["in residual SDs"] * (not model.is_event)
+            rows.append(Forecast(", ".join([quantity, *units_of]), ratio * own, own))
+        return rows
+
+    def _level_count(self, variable: Variable) -> int:
+        """0 for a measurement."""
+        if variable in self._design.levels:
+            return len(self._design.levels[variable])
+        return 2 if len(declared_levels(self.analysis.plan, variable.column)) == 2 else 0
 
     def _read(self, frame: Frame) -> tuple[Array, Array]:
-        query, design = self._query, self._design.matrix(frame, slice(0, frame.rows))
+        query, plan = self._query, self.analysis.plan
+        bounded = [name for name in query.columns if name in frame.numbers and self.analysis.numeric(name).range]
+        frame = replace(frame, numbers={**frame.numbers, **{name: self.clipped(frame, name) for name in bounded}})
+        design = self._design.matrix(frame, slice(0, frame.rows))
         if self._model.is_event:
-            return design, (frame.codes[query.outcome] == event_code(self.analysis.plan, query)).astype(np.float64)
+            return design, (frame.codes[query.outcome] == event_code(plan, query)).astype(np.float64)
         return design, base_values(self.analysis, query.response, frame)
 
-    def _describe(self, found: Fit) -> Result:
+    def _describe(self, found: Fit, spans: Array) -> Result:
+        """`spans` has each column's standard deviation, or the distance between its two values."""
         basis, columns = found.point.basis, self._design.columns
         terms = [
             {"name": column.name, "term": column.term} | _estimate(found, row)
@@ -90,7 +133,11 @@ class PrivateGlm(PrivateProcedure):
             "references": [[label, level] for label, level in self._design.references.items()],
             "vcov": [list(map(finite, row)) for row in covariance.tolist()],
             "contrasts": [{"name": text} | _estimate(found, apply(basis.T, each)) for text, each in self._contrasts],
-            "mean_weight": finite(found.mean_weight),
+            "possibly_infinite": [
+                column.name
+                for column, term, step, span in zip(columns, terms, apply(basis, found.step), spans, strict=True)
+                if self._model.is_logistic and column.parts and _may_be_infinite(term, step, span)
+            ],
         }
         if self._query.anova:
             estimates, labels = apply(basis, found.point.coefficients), np.array([each.term for each in columns])
@@ -100,9 +147,6 @@ class PrivateGlm(PrivateProcedure):
                 for label, at in chosen.items()
             ]
         return result
-
-
-_VARIANCE: Final = 0.2
 
 
 def _estimate(found: Fit, direction: Array) -> Result:
@@ -120,6 +164,14 @@ def _estimate(found: Fit, direction: Array) -> Result:
     if problem:
         return {"estimate": None, "std_error": None, "noise_std_error": None, "problem": problem}
     return {"estimate": value, "std_error": math.sqrt(variance), "noise_std_error": math.sqrt(noise), "problem": None}
+
+
+def _may_be_infinite(term: Result, step: float, span: float) -> bool:
+    """Whether a significant effect may be separation. In a group without events, every Newton step is 1 in log odds."""
+    estimate = term["estimate"]
+    if estimate is None or abs(estimate) < 2 * term["std_error"]:
+        return False
+    return bool((step * math.copysign(1, estimate) + 2 * term["noise_std_error"]) * span >= 1)
 
 
 def _wald(estimates: Array, covariance: Array) -> float | None:

@@ -15,7 +15,8 @@ from numpy.typing import NDArray
 from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
 from node.analytics.queries.regression.algebra import Array, dot, log
 from node.analytics.queries.regression.design import Design, base_values
-from node.analytics.spec.formula.levels import event_code, has_event, is_factor, level_numbers
+from node.analytics.spec.formula.levels import declared_numbers, event_code, has_event
+from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm, Variable
 from node.analytics.sums.frame import Frame
@@ -41,12 +42,18 @@ class Moments:
     scale: float
 
 
+_SPLINE: Final = Moments(0.2, 0.25)
+"""Those of any function of a spline's basis."""
+
+
 @dataclass(frozen=True, slots=True)
 class Summary:
     """The outcome of the two rounds."""
 
     units: float
     """The noisy number of rows or persons, at least 1."""
+    count_sd: float
+    """The noise in `units`, and in the number of events."""
     outcome: Moments
     factors: dict[_Factor, Moments]
 
@@ -56,7 +63,9 @@ class Scaling:
 
     def __init__(self, analysis: Analysis, query: Glm) -> None:
         self._analysis, self._query = analysis, query
-        self._variables = list(dict.fromkeys(map(_base, (query.response, *query.variables))))
+        self._variables = list(
+            dict.fromkeys(_base(each) for each in (query.response, *query.variables) if not each.knots)
+        )
         self._edges = {each: self._grid(each) for each in self._variables if analysis.is_numeric(each.column)}
         self._sizes = [
             len(self._edges[each]) - 1 if each in self._edges else len(analysis.levels(each.column))
@@ -91,8 +100,9 @@ class Scaling:
         for variable in found.keys() - numbers.keys():
             factors |= self._of_levels(variable, found[variable])
         plan, query = self._analysis.plan, self._query
-        is_event = has_event(plan, query)
-        return Summary(units, factors[_base(query.response), event_code(plan, query) if is_event else None], factors)
+        is_event = is_binary(plan, query)
+        outcome = factors[query.response, event_code(plan, query) if is_event else None]
+        return Summary(units, rows.sd, outcome, factors)
 
     def _grid(self, variable: Variable) -> Array:
         """Even bins over the range, and ever finer ones towards zero, where too wide a range usually has its values."""
@@ -135,8 +145,8 @@ class Scaling:
             (variable, level): Moments(share, math.sqrt(share * (1 - share)))
             for level, share in enumerate(shares.tolist())
         }
-        if not is_factor(self._analysis.plan, variable):
-            numbers = np.array(level_numbers(self._analysis.levels(variable.column)))
+        if declared := declared_numbers(self._analysis.plan, variable.column):
+            numbers = np.array(declared)
             if variable.transform in ("log", "sqrt"):
                 function = log if variable.transform == "log" else math.sqrt
                 numbers = np.array([function(each) if each > 0 else 0.0 for each in numbers.tolist()])
@@ -153,7 +163,11 @@ def standardize(analysis: Analysis, query: Glm, summary: Summary, jump_max: floa
     """
     columns = [
         sorted(
-            ((_base(query.variables[at]), level) for at, level in column.parts for _ in range(query.variables[at].power)),
+            (
+                (_base(query.variables[at]), level)
+                for at, level in column.parts
+                for _ in range(query.variables[at].power)
+            ),
             key=str,
         )
         for column in Design(analysis, query).columns
@@ -178,13 +192,16 @@ def standardize(analysis: Analysis, query: Glm, summary: Summary, jump_max: floa
     return basis, jumps
 
 
+def is_binary(plan: Plan, query: Glm) -> bool:
+    """Whether the outcome is 1 for an event, and otherwise 0."""
+    is_plain = query.response.transform in ("none", "expression")
+    return has_event(plan, query) or (is_plain and declared_numbers(plan, query.outcome) == (0, 1))
+
+
 def octaves(values: Array, count: int) -> NDArray[np.integer]:
     """The bin of each value: 0 from a half upwards, 1 from a quarter, and so on. Smaller values and NaN have -1."""
     bins = np.maximum(-np.frexp(values)[1], 0)
     return np.where((values > 0) & (bins < count), bins, -1)
-
-
-_SPLINE: Final = Moments(0.2, 0.25)
 
 
 def _base(variable: Variable) -> Variable:
@@ -199,8 +216,8 @@ def _gap(analysis: Analysis, factor: _Factor) -> float:
         return 0.0
     if level is not None:
         return 1.0
-    numbers = level_numbers(analysis.levels(variable.column))
-    return abs(numbers[1] - numbers[0]) if len(numbers) == 2 else 0.0
+    numbers = declared_numbers(analysis.plan, variable.column)
+    return abs(numbers[1] - numbers[0]) if len(numbers) == 2 and variable.transform not in ("log", "sqrt") else 0.0
 
 
 def _histograms(sizes: Sequence[int], share: float, bins: Callable[[Frame], list[NDArray[np.integer]]]) -> NoisySum:

@@ -1,0 +1,152 @@
+"""The report of a private linear or logistic model."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from scipy import special
+
+from node.analytics.reports.format1.levels import has_event
+from node.analytics.reports.format1.numbers import count_cell, number, number_cell, p_cell, percent, stable, text_cell
+from node.analytics.reports.format1.regression import (
+    Style,
+    _coded_columns,
+    _forest,
+    _infer,
+    _tables,
+    describe_event,
+    finite,
+)
+from node.analytics.reports.format1.report import Report, Table
+from node.analytics.reports.format4.inputs import Analysis, Glm, Result
+from node.analytics.reports.format4.private.noise import (
+    NOISE_HEADING,
+    noise_fact,
+    noise_share,
+    noise_warnings,
+    share_cell,
+)
+from node.analytics.reports.format4.regression import _add, _add_covariance
+from node.analytics.reports.format4.term_labels import label_forest
+
+_LOW_WEIGHT: Final = 0.6
+_PROBLEMS: Final = {
+    "swamped": "No estimate (NA) for {}: noise swamps the information about them. A level may be rare or empty, or "
+    "terms may be collinear. Merge or remove levels, choose a frequent reference with --ref, or use a larger --spend.",
+    "diverging": "No estimate (NA) for {}: the fit had not converged by its last round. Some values may predict the "
+    "outcome perfectly. Remove the term, or merge its levels.",
+}
+
+
+def report(result: Result, analysis: Analysis) -> Report:
+    """Coefficients with Wald intervals, whose variance is the sandwich estimate plus that of the noise."""
+    query = analysis.query
+    assert isinstance(query, Glm)
+    is_logistic = query.family == "binomial"
+    style = Style("Logistic regression", "Odds ratio", "") if is_logistic else Style("Linear regression", None, "")
+    terms, contrasts = ([_with_noise(each, style) for each in result[key]] for key in ("terms", "contrasts"))
+    references = {str(label): str(level) for label, level in result["references"]}
+    shares, forest = [term["noise_share"] for term in terms], _forest(result, terms, references, style)
+    diverging = [term["name"] for term in terms if term["problem"] == "diverging"]
+    json = {
+        "formula": query.formula,
+        "family": query.family,
+        "terms": terms,
+        "references": references,
+        "converged": not diverging and any(term["estimate"] is not None for term in terms),
+        "diverging": diverging,
+        "possibly_infinite": list(map(str, result["possibly_infinite"])),
+        "robust": True,
+        "nobs": round(result["units"]),
+        "df_residual": None,
+        "rank": sum(term["estimate"] is not None for term in terms),
+        **{key: finite(result[key]) for key in ("mean_weight", "residual_limit")},
+    }
+    base = Report(
+        title=f"{style.title}: {query.formula}",
+        tables=(_table("Coefficients", "Term", terms, style),),
+        facts=(*_facts(json, analysis, query), noise_fact(shares)),
+        warnings=(*_warnings(result, [*terms, *contrasts]), *noise_warnings(shares), *_trends(analysis, query)),
+        figure=forest and label_forest(forest, result, analysis),
+        json=json,
+    )
+    if contrasts:
+        base = _add(base, {"contrasts": contrasts}, _table("Contrasts", "Contrast", contrasts, style))
+    return _add_covariance(_add_tests(base, result) if "anova" in result else base, result)
+
+
+def _with_noise(term: Result, style: Style) -> Result:
+    inferred, noise = _infer(term, style), finite(term["noise_std_error"])
+    share = noise_share(inferred["std_error"], noise)
+    return inferred | {"noise_std_error": noise, "noise_share": share, "problem": term["problem"]}
+
+
+def _table(title: str, heading: str, terms: list[Result], style: Style) -> Table:
+    (table,) = _tables(terms, style)
+    rows = tuple((*row, share_cell(term["noise_share"])) for row, term in zip(table.rows, terms, strict=True))
+    return Table(title, (heading, *table.header[1:], NOISE_HEADING), rows)
+
+
+def _facts(json: Result, analysis: Analysis, query: Glm) -> Iterator[tuple[str, str]]:
+    has_persons = analysis.plan.unit is not None
+    yield "Persons used" if has_persons else "Rows used", f"about {json['nobs']:,}"
+    if json["references"]:
+        yield "Reference levels", "; ".join(f"{label}: {level}" for label, level in json["references"].items())
+    if has_event(analysis.plan, query):
+        yield "Outcome", describe_event(analysis.plan, query)
+    persons = "; conservative if a person's rows differ" * has_persons
+    yield "Standard errors", f"robust (sandwich), plus the noise; Wald intervals{persons}"
+    yield (
+        "Weights",
+        f"rows with unusual covariates count less (mean weight about {percent(json['mean_weight'], 0)}). If the "
+        "model is misspecified, the intervals are for this weighted fit, which can differ from the ordinary one",
+    )
+    if json["residual_limit"] is not None:
+        yield "Residuals", f"limited to about ±{number(json['residual_limit'], 2)}, so rarer, larger ones count less"
+    variables = (query.response, *query.variables)
+    if partial := [each.label for each in variables if each.transform in ("log", "sqrt")]:
+        yield "Left out", f"any rows in which {' or '.join(partial)} is undefined"
+
+
+def _warnings(result: Result, estimates: list[Result]) -> Iterator[str]:
+    for problem, text in _PROBLEMS.items():
+        if names := [each["name"] for each in estimates if each["problem"] == problem]:
+            yield text.format(", ".join(names))
+    if result["is_outcome_rare"]:
+        yield (
+            "One class of the outcome is too rare to tell from noise, so these estimates and intervals are "
+            "unreliable. Use a larger --spend, a more frequent outcome, or an exact study."
+        )
+    if result["possibly_infinite"]:
+        yield (
+            f"The effect of {', '.join(result['possibly_infinite'])} may be far stronger than its interval shows: with "
+            "this much noise, the fit cannot rule out that some values predict the outcome perfectly (separation)."
+        )
+    if result["mean_weight"] is not None and stable(result["mean_weight"]) < _LOW_WEIGHT:
+        yield (
+            "Much of the rows' weight was lost, so the fit may describe only some of them. The causes are extreme or "
+            "undefined values, an outcome that is almost determined, and too little budget for this many terms."
+        )
+
+
+def _trends(analysis: Analysis, query: Glm) -> list[str]:
+    """Format 1 takes the labels of a derived factor for numbers."""
+    labelled = tuple(f"{name} has numbers" for name, column in analysis.plan.columns.items() if column.r_class)
+    return [text for text in _coded_columns(query, analysis.plan) if not text.startswith(labelled)]
+
+
+def _add_tests(base: Report, result: Result) -> Report:
+    tests = []
+    for each in result["anova"]:
+        df, wald = int(each["df"]), finite(each["wald"])
+        p = None if wald is None else finite(special.chdtrc(df, wald))
+        tests.append(
+            {"term": str(each["term"]), "df": df, "wald": wald, "wald_p": p} | dict.fromkeys(("lr_df", "lr", "lr_p"))
+        )
+    rows = tuple(
+        (text_cell(each["term"]), count_cell(each["df"]), number_cell(each["wald"]), p_cell(each["wald_p"]))
+        for each in tests
+    )
+    table = Table("Tests of terms", ("Term", "df", "Wald chi-square", "Wald p"), rows)
+    base = replace(base, facts=(*base.facts, ("Tests of terms", "each term given all the others")))
+    return _add(base, {"anova": tests, "anova_statistic": "chisq"}, table)
