@@ -61,7 +61,8 @@ def spent(net):
 def test_a_study_and_a_job_share_a_budget_across_a_restart_and_a_restore(net, tools, tmp_path):
     site, east = net.site, net.site.folder("east")
     for org, epsilon in zip(OWNERS, (4, 8), strict=True):
-        net.run(org, "data", "add", write_trial(tmp_path / f"{org}.csv", ROWS[org]), "--name", "rows", "--yes")
+        rows = write_trial(tmp_path / f"{org}.csv", ROWS[org])
+        net.run(org, "data", "add", rows, "--name", "rows", "--label", "Rows", "--purpose", "tests", "--yes")
         net.publish(org, "privacy", "budget", "rows", "--epsilon", epsilon, "--yes")
     (net.root / "study.toml").write_text(STUDY)
     study = net.publish(ANALYST, "study", "propose", net.root / "study.toml")

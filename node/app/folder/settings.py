@@ -164,7 +164,7 @@ class Egress(_Strict):
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
     """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
     k_min: Annotated[int, Field(ge=1, strict=True)] = 1
-    """Each study's k, the smallest number of rows in a cell or cohort, must be at least this. A private study has no k."""
+    """Each study's k, the smallest number of rows in a cell or cohort, must be at least this, if it has one."""
     allow_trees: Annotated[bool, Field(strict=True)] | None = None
     """Whether jobs may train boosted trees, whose histograms reveal more than averaged updates. By default they may,
     unless `k_min` is above 1."""
