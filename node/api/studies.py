@@ -19,7 +19,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_choice import current_study, plan_of, short
+from node.api.study_choice import current_study, file_of, plan_of, short
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.types import OrgId
@@ -70,7 +70,7 @@ class Studies:
         """Return a study's file, to edit for `amend`."""
         from node.authoring.files.studyfile import study_text
 
-        return study_text(_file_of(await self.get(study)))
+        return study_text(file_of(await self.get(study)))
 
     async def waiting(self) -> tuple[builtins.list[StudySummary], builtins.list[QuerySummary]]:
         """Return the studies and the queries that wait for this member's operator."""
@@ -85,6 +85,10 @@ class Studies:
         analysts: Sequence[str] = (),
         read_as: Sequence[str] = (),
         disclosure: str = "guarded",
+        epsilon: float | None = None,
+        delta: float | None = None,
+        unit: str | None = None,
+        ranges: Sequence[str] = (),
     ) -> StudyDraft:
         """Draft a study without publishing it. Works without the daemon.
 
@@ -95,18 +99,27 @@ class Studies:
             owners: The members with data. Defaults to all.
             analysts: The members that may query. Defaults to the proposer.
             read_as: Overrides for parsing the table, like the `--read-as` option.
-            disclosure: `guarded` or `exact`. See docs/exact-studies.md.
+            disclosure: `guarded`, `exact` or `private`. See docs/exact-studies.md and docs/private-studies.md.
+                Review a private draft, and then set `confirmed_public = true` in it.
+            epsilon: What all queries of a private study may spend together.
+            delta: The δ of that guarantee. Defaults to 1e-5.
+            unit: The column of person ids, if a private study is to protect persons instead of rows.
+            ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.drafting import draft_plan
+        from node.analytics.data.private_drafting import draft_private_plan
         from node.authoring.files.studyfile import new_study, study_text
         from node.tables import file_source
         from node.tables.read_as import parse_read_as
 
+        draft_from = partial(draft_plan, disclosure=disclosure)
+        if disclosure == "private":
+            draft_from = partial(draft_private_plan, epsilon=epsilon, delta=delta, unit=unit, ranges=ranges)
+        elif ranges or (epsilon, delta, unit) != (None, None, None):
+            raise InvalidArgument("--epsilon, --delta, --unit and --range need --disclosure private")
         async with find_data(self._session, table) as path:
-            draft = await run_in_thread(
-                lambda: draft_plan(file_source(path), parse_read_as(read_as), disclosure=disclosure)
-            )
+            draft = await run_in_thread(lambda: draft_from(file_source(path), parse_read_as(read_as)))
         study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
         return StudyDraft(study_text(study, draft), draft.notes)
 
@@ -238,6 +251,8 @@ class Studies:
         dates: Sequence[str] = (),
         k: int | None = None,
         disclosure: str | None = None,
+        ranges: Sequence[str] = (),
+        epsilon: float | None = None,
     ) -> Outcome:
         """Propose a new version of a study, which replaces it once all owners have approved that.
 
@@ -246,7 +261,7 @@ class Studies:
         Args:
             study: The study's id or a unique prefix.
             file: An edited study file. The other arguments apply to it.
-            data: A table whose levels and resolutions to add, after confirmation.
+            data: A table whose levels and resolutions to add, after confirmation. Not for a private study.
             read_as: Overrides for parsing `data`.
             without: Data owners to leave out of a study that has ended. After any query, they must have consented.
             cohort: The name of a cohort to add.
@@ -262,6 +277,8 @@ class Studies:
             dates: Date columns to add, which `derive` can use.
             k: The smallest number of rows in a cell or cohort, at least 3.
             disclosure: `guarded` or `exact`. Owners must accept a change to `exact`.
+            ranges: Public ranges of numeric columns, each as `COLUMN=LOW,HIGH`.
+            epsilon: A private study's new ε, which includes what it has spent.
         """
         # Imported lazily: they load pyarrow.
         from node.analytics.data.amending import amend, fit_to_data
@@ -278,9 +295,8 @@ class Studies:
         if without and not owners:
             raise InvalidArgument("a study needs at least one data owner")
         amend_plan = partial(amend, levels=levels, numeric=numeric, missing=missing, cuts=cuts, time_grids=time_grids)
-        plan = await run_in_thread(
-            partial(amend_plan, base.plan, k=k, disclosure=disclosure, derive=derive, dates=dates)
-        )
+        amend_plan = partial(amend_plan, derive=derive, dates=dates, ranges=ranges)
+        plan = await run_in_thread(partial(amend_plan, base.plan, k=k, disclosure=disclosure, epsilon=epsilon))
         notes: Sequence[str] = ()
         if data is not None:
             async with find_data(session, data) as path:
@@ -392,7 +408,7 @@ class Studies:
         """The study without former members, and with a new expiry if that has passed."""
         from node.authoring.files.studyfile import TERM
 
-        file, members = _file_of(study), await self._session.require_members(())
+        file, members = file_of(study), await self._session.require_members(())
         return file.model_copy(
             update={
                 "owners": tuple(org for org in file.owners if org in members),
@@ -456,25 +472,6 @@ def _published(study: Study, review: StudyReview) -> tuple[tuple[str, str], ...]
     if privacy := study.get("privacy"):
         return (("persons" if privacy["unit"] else "rows", f"{review['rows']:,}"),)
     return ("rows", f"{review['rows']:,}"), ("incomplete columns", ", ".join(review["incomplete"]) or "none")
-
-
-def _file_of(study: Study) -> "StudyFile":
-    from node.analytics.spec.plan import encode_plan
-    from node.authoring.files.studyfile import from_terms
-
-    return from_terms(
-        studies.StudyTerms(
-            study["name"],
-            study["purpose"],
-            tuple(map(OrgId, study["owners"])),
-            tuple(map(OrgId, study["analysts"])),
-            tuple(study["kinds"]),
-            study["quota"],
-            study["expires_ms"],
-            encode_plan(plan_of(study)),
-        ),
-        study.get("about"),
-    )
 
 
 def _today() -> datetime.date:

@@ -1,16 +1,41 @@
 """Chooses the study that a command means if it names none. All functions raise `InvalidArgument`."""
 
 from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING
 
-from node.analytics.spec.plan import Plan, parse_plan
+from node.analytics.spec.plan import Plan, encode_plan, parse_plan
 from node.api.errors import InvalidArgument
 from node.api.shapes import Study, StudySummary
 from node.app.admin.open_studies import latest_versions
+from node.base.types import OrgId
+from node.ledger.contracts.studies import StudyTerms
+
+if TYPE_CHECKING:
+    from node.authoring.files.studyfile import StudyFile
 
 
 def short(id_: str) -> str:
     """The prefix by which messages name a study or a query."""
     return id_[:8]
+
+
+def file_of(study: Study) -> "StudyFile":
+    """The study as its file."""
+    from node.authoring.files.studyfile import from_terms
+
+    return from_terms(
+        StudyTerms(
+            study["name"],
+            study["purpose"],
+            tuple(map(OrgId, study["owners"])),
+            tuple(map(OrgId, study["analysts"])),
+            tuple(study["kinds"]),
+            study["quota"],
+            study["expires_ms"],
+            encode_plan(plan_of(study)),
+        ),
+        study.get("about"),
+    )
 
 
 def plan_of(study: Study) -> Plan:

@@ -27,6 +27,11 @@ AllowWithoutMe = Annotated[
         "your sums, which can be a single row's values. By default, they may not.",
     ),
 ]
+Epsilon = Annotated[float | None, typer.Option(help="The ε that all queries of a private study may spend together.")]
+Ranges = Annotated[
+    list[str] | None,
+    typer.Option("--range", metavar="COLUMN=LOW,HIGH", help="A public range, for a private study. May be repeated."),
+]
 DISCLOSURE_HELP = "guarded, or exact for R's results on the pooled rows, if the owners trust the analysts."
 WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
 
@@ -45,7 +50,15 @@ def new(
     name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
     owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
     analyst: Annotated[list[str] | None, _repeated("MEMBER", "A member that may query. Default: the proposer.")] = None,
-    disclosure: Annotated[str, typer.Option(metavar="LEVEL", help=DISCLOSURE_HELP)] = "guarded",
+    disclosure: Annotated[
+        str, typer.Option(metavar="LEVEL", help=f"{DISCLOSURE_HELP} Or private, for differential privacy.")
+    ] = "guarded",
+    epsilon: Epsilon = None,
+    delta: Annotated[float | None, typer.Option(help="The δ of a private study. Default: 1e-5.")] = None,
+    unit: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="The person ids, if a private study is to protect persons.")
+    ] = None,
+    ranges: Ranges = None,
     read_as: ReadAs = None,
     force: Force = False,
 ) -> None:
@@ -54,12 +67,23 @@ def new(
     Nothing is published. Review and edit the draft before you propose it.
 
     Example: lepton study new rows.csv --out study.toml
+
+    Example: lepton study new rows.csv --disclosure private --epsilon 4
     """
     _require_writable(out, force)
     draft = call_member(
         context.obj,
         lambda member: member.studies.draft(
-            table, name=name, owners=owner or (), analysts=analyst or (), read_as=read_as or (), disclosure=disclosure
+            table,
+            name=name,
+            owners=owner or (),
+            analysts=analyst or (),
+            read_as=read_as or (),
+            disclosure=disclosure,
+            epsilon=epsilon,
+            delta=delta,
+            unit=unit,
+            ranges=ranges or (),
         ),
     )
     write_out(out, draft.text)
@@ -227,6 +251,8 @@ def amend(
         int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
     ] = None,
     disclosure: Annotated[str | None, typer.Option(metavar="LEVEL", help=DISCLOSURE_HELP)] = None,
+    ranges: Ranges = None,
+    epsilon: Epsilon = None,
     without: Annotated[
         list[str] | None,
         _repeated("MEMBER", "Leave out a data owner that has withdrawn. A guarded study needs its consent."),
@@ -266,6 +292,8 @@ def amend(
             derive=derive or (),
             dates=date or (),
             k=k,
+            ranges=ranges or (),
+            epsilon=epsilon,
             disclosure=disclosure,
         ),
         yes=yes,

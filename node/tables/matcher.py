@@ -93,7 +93,11 @@ class Matcher:
         if self._legacy == "study":
             return list(map(self._study_spelling, texts))
         self.observe(texts)
-        return [self._same(text) or self._equivalent(without_point_zero(text)) for text in texts]
+        return list(map(self.spelling, texts))
+
+    def spelling(self, text: str) -> str:
+        """One of `spellings`. It depends on no other cell, unless `observe` or `spellings` has been called."""
+        return self._same(text) or self._equivalent(without_point_zero(text))
 
     def is_respelled(self, text: str, name: str) -> bool:
         """Whether a text has this spelling only as another way to write a number, or yes or no, or beside another

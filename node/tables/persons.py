@@ -1,4 +1,4 @@
-"""Finds the column that identifies persons, in a table with several rows per person.
+"""Finds the column that identifies persons, in a table with several rows per person, and spells its ids.
 
 Only its name can tell `patient_id` from `hospital_id` or `product_id`: their values look alike.
 """
@@ -6,11 +6,13 @@ Only its name can tell `patient_id` from `hospital_id` or `product_id`: their va
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.tables.layout import is_na
 from node.tables.matching import name_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
@@ -19,6 +21,15 @@ from node.tables.typed import as_text, plain
 
 PERSONS_MIN: Final = 10
 """With fewer values, a column such as `id` or `subject` more likely holds sites or topics."""
+
+EXACT_ID_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): 2**53}
+"""From here on, neighbouring integers share one value, which would merge persons."""
+_EXPONENT_FORM_MAX: Final = 10**11
+"""R writes the id 100000 as 1e+05. From here on, Excel uses that form too, and drops digits."""
+_EXPONENT_FORM: Final = re.compile(r"-?[0-9](\.[0-9]+)?[eE]\+[0-9]{1,3}")
+_WHOLE_NUMBER: Final = re.compile(r"(-?[0-9]+)\.0+")
+_MISSING: Final = "the id is missing, so the row's person is unknown; fill it in, or remove the row"
+_ROUNDED: Final = "the id is a floating-point number that may have lost digits; export the ids as integers or text"
 
 _ID = "(id|uid|uuid|guid|identifier)"
 _SUFFIX = f"({_ID}|no|nr|nbr|num|number|nummer|key|code|hash|ref|pseudonym)"
@@ -66,6 +77,21 @@ def person_id_in(table: Any) -> str | None:
     """The name of a table's column of person ids, whether or not they repeat."""
     column = _person_ids(table)
     return None if column is None else column.name
+
+
+def canonical_id(value: Any, exact_max: int) -> str:
+    """Return one text for every way of storing an id, such as 12, 12.0 and "12". Raises `ValueError`."""
+    if isinstance(value, float) and abs(value) >= exact_max:
+        raise ValueError(_ROUNDED)
+    text = value.hex() if isinstance(value, bytes) else f"{value:f}" if isinstance(value, Decimal) else str(value)
+    if value is None or not text or is_na(text):
+        raise ValueError(_MISSING)
+    if _EXPONENT_FORM.fullmatch(text):
+        if abs(number := Decimal(text)) >= _EXPONENT_FORM_MAX:
+            raise ValueError(_ROUNDED)
+        text = f"{number:f}"
+    text = whole[1] if (whole := _WHOLE_NUMBER.fullmatch(text)) else text
+    return "0" if text == "-0" else text
 
 
 def _person_ids(table: Any) -> PersonColumn | None:

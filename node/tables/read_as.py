@@ -44,6 +44,8 @@ class ReadAs:
     """The columns of Excel serial numbers."""
     is_legacy: bool = False
     """Whether categories and missing codes are matched as in Lepton 0.4.0."""
+    is_cellwise: bool = False
+    """Whether no cell may change how another is read, as in a private study. Only the hints then set the notation."""
 
     def real_in(self, column: str) -> frozenset[float]:
         """The confirmed values of a column, however its name is spelled."""

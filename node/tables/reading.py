@@ -105,6 +105,8 @@ def open_rows(
         scan = _scan(table, hints, read_as, selected if in_memory else None)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
+    if read_as.is_cellwise:
+        notations = _hinted_notations(source.kind, table.names, text_columns, read_as)
     notations |= dict.fromkeys(table.value_labels, Notation())
     scan.categories = {name: () for name in hints.missing if notations[name].type == "string"}
     for name, new in renames.items():
@@ -119,9 +121,8 @@ def open_rows(
     dates = {}
     for name in (name for name in selected if name in hints.excel_dates):
         serials = _batches(_non_empty(table), notations, {name: name}, scan, {})
-        dates[name] = date_type(
-            source.name, name, ((batch.cells[0], batch.rows) for batch in serials), read_as.real_in(name)
-        )
+        checked = () if read_as.is_cellwise else ((batch.cells[0], batch.rows) for batch in serials)
+        dates[name] = date_type(source.name, name, checked, read_as.real_in(name))
     notes = [
         *table.notes,
         *(f"column {old!r} is read as {new!r}" for old, new in renames.items() if old != new),
@@ -199,6 +200,12 @@ def _read(
     return replace(
         table, batches=lambda: (without_units(batch, read_as.units) for batch in table.batches()), select=None
     )
+
+
+def _hinted_notations(kind: str, names: Sequence[str], texts: Collection[str], read_as: ReadAs) -> dict[str, Notation]:
+    # These formats also store numbers, whose points never separate thousands.
+    decimal = None if kind in ("xlsx", "jsonl") and read_as.decimal == "," else read_as.decimal
+    return {name: Notation(decimal=None if name in texts else decimal, needs_normalizing=True) for name in names}
 
 
 def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> None:
@@ -328,7 +335,7 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
     if tail is not None:
         if table.is_hand_editable:
             remarks = {row.row for row in broken if row.is_footnote}
-            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks)
+            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, compares_rows=not read_as.is_cellwise)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
         scan.observe(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
     scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None

@@ -37,14 +37,23 @@ _SUMS = (
 )
 
 
-def last_row(last: int, tail: Batch, empty: Collection[int], remarks: Collection[int]) -> int:
-    """The number of the last data row. `last` is the file's last row; `tail` has its last rows that are not empty."""
+def last_row(
+    last: int, tail: Batch, empty: Collection[int], remarks: Collection[int], *, compares_rows: bool = True
+) -> int:
+    """The number of the last data row. `last` is the file's last row; `tail` has its last rows that are not empty.
+
+    Without `compares_rows`, only a row's own cells can show that it is a total or a note.
+    """
     cells = dict(zip(tail.rows.tolist(), tail.cells.to_pylist(), strict=True))
     while (
         last in remarks
         or last in empty
-        or (last in cells and _is_footer(cells[last], above_is_empty=last - 1 in empty))
-        or (last in cells and _is_sum(cells[last], [row for number, row in cells.items() if number < last]))
+        or (last in cells and _is_footer(cells[last], above_is_empty=compares_rows and last - 1 in empty))
+        or (
+            compares_rows
+            and last in cells
+            and _is_sum(cells[last], [row for number, row in cells.items() if number < last])
+        )
     ):
         last -= 1
     return last

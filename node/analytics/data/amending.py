@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
-from node.analytics.data.grids import cut_points, parse_grid
+from node.analytics.data.grids import cut_points, parse_grid, parse_ranges
 from node.analytics.data.reading import (
     LevelReader,
     NumberReader,
@@ -55,8 +55,14 @@ def amend(
     disclosure: str | None = None,
     dates: Sequence[str] = (),
     derive: Sequence[str] = (),
+    ranges: Sequence[str] = (),
+    epsilon: float | None = None,
 ) -> Plan:
     """Apply the options of `lepton study amend`, as they were typed."""
+    guarantee = _guarantee(plan, disclosure, epsilon, k)
+    if guarantee:
+        # A new numeric column gets its range only in a later step.
+        plan, disclosure = parse_plan(plan.model_dump(exclude=set(guarantee)) | {"disclosure": "exact"}), None
     if k is not None:
         plan = parse_plan(plan.model_dump() | {"k": k})
     if disclosure is not None:
@@ -85,7 +91,29 @@ def amend(
     for name in exposures:
         plan.numeric(name)
         plan = _changed(plan, name, exposure=True)
+    for name, bounds in parse_ranges(ranges).items():
+        plan.numeric(name)
+        plan = _changed(plan, name, range=bounds)
+    if guarantee:
+        plan = parse_plan(plan.model_dump() | guarantee)
     return with_cohort(plan, cohort, where, complete)[0] if cohort or where or complete else plan
+
+
+def _guarantee(plan: Plan, disclosure: str | None, epsilon: float | None, k: int | None) -> dict[str, Any]:
+    """The fields that make the amended plan private; none for another kind of study."""
+    if disclosure is not None and (disclosure == "private") != (plan.disclosure == "private"):
+        raise AnalyticsError(
+            "only a private study uses data with a privacy budget, so an amendment cannot change to or from "
+            "`private`: draft another study with `lepton study new`"
+        )
+    if plan.disclosure != "private":
+        if epsilon is not None:
+            raise AnalyticsError("--epsilon applies only to a private study: remove it")
+        return {}
+    if k is not None:
+        raise AnalyticsError("a private study adds noise instead of hiding small cells: remove --k")
+    fields = plan.model_dump(include={"disclosure", "epsilon", "delta", "unit"})
+    return fields if epsilon is None else fields | {"epsilon": epsilon}
 
 
 def with_cohort(plan: Plan, name: str | None, where: Sequence[str], complete: Sequence[str]) -> tuple[Plan, str]:
@@ -152,6 +180,11 @@ def fit_to_data(
 
     A guarded study gets no level with fewer than k rows, because the plan is public.
     """
+    if plan.disclosure == "private":
+        raise AnalyticsError(
+            "a private study's plan must be public, so --data cannot add to it. Declare what it lacks with --level, "
+            "--range, --cuts or --missing"
+        )
     readers = read_columns(source, plan, choices, read_as)[1]
     suspected = suspected_codes(readers, choices, read_as)
     notes = [f"your approval will stop: {problem}" for problem in describe_suspected(suspected)]

@@ -1,11 +1,13 @@
 """Cut points and time grids. Drafted ones are round, and follow the bulk of the values, never their extremes."""
 
 import math
+from collections.abc import Sequence
 from itertools import groupby, pairwise
 
 import numpy as np
 from numpy.typing import NDArray
 
+from node.analytics.data.choices import by_column
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.plan import MAGNITUDE_MAX, TIME_GRID_MAX
@@ -16,6 +18,9 @@ TIME_STEPS = 250
 TAIL_SHARE = 0.02
 TIME_SPANS = ((1, 1, 250), (5, 51, 250), (25, 51, 200))
 """(factor, first, last): a time grid goes on in larger steps, because other sites may have a far longer follow-up."""
+RANGE_TAIL_SHARE = 0.001
+PRIVATE_TIME_STEPS = 30
+"""In a private study, each step adds noise to a curve."""
 
 
 def cut_points(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
@@ -34,6 +39,45 @@ def time_grid(numbers: NDArray[np.float64], k: int) -> tuple[float, ...]:
         return ()
     step = _round_step(bulk[1] / TIME_STEPS, numbers)
     return tuple(time for factor, first, last in TIME_SPANS for time in _multiples(step * factor, first, last))
+
+
+def wide_range(numbers: NDArray[np.float64], k: int) -> tuple[float, float] | None:
+    """Round bounds well beyond all but the most extreme values; None if there are too few values, or all are equal."""
+    bulk = _bulk(numbers, k, RANGE_TAIL_SHARE)
+    if bulk is None or bulk[1] - bulk[0] < 1e-9 * max(1e-2, *map(abs, bulk)):
+        return None
+    margin = (bulk[1] - bulk[0]) / 4
+    step = _round_step(margin / 2, numbers)
+    first, last = math.floor((bulk[0] - margin) / step), math.ceil((bulk[1] + margin) / step)
+    points = _multiples(step, max(first, 0) if bulk[0] >= 0 else first, last)
+    return points[0], points[-1]
+
+
+def cuts_within(low: float, high: float) -> tuple[float, ...]:
+    """At most `BINS` round cut points inside a range."""
+    step = _round_step((high - low) / BINS)
+    return tuple(cut for cut in _multiples(step, math.floor(low / step), math.ceil(high / step)) if low < cut < high)
+
+
+def times_within(end: float) -> tuple[float, ...]:
+    """At most `PRIVATE_TIME_STEPS` round times, up to `end`."""
+    step = _round_step(end / PRIVATE_TIME_STEPS)
+    return _multiples(step, 1, math.floor(end / step + 1e-9))
+
+
+def parse_ranges(texts: Sequence[str]) -> dict[str, tuple[float, float]]:
+    """The values of a repeated `--range COLUMN=LOW,HIGH`. Raises `AnalyticsError`."""
+    ranges = {}
+    for name, values in by_column("--range", "LOW,HIGH", texts).items():
+        match [as_number(number.strip()) for number in ",".join(values).split(",")]:
+            case [float(low), float(high)] if -MAGNITUDE_MAX <= low < high <= MAGNITUDE_MAX:
+                ranges[name] = low, high
+            case _:
+                raise AnalyticsError(
+                    f"invalid --range for {name!r}: write one lower and one higher number, such as age=0,120, "
+                    f"between -{MAGNITUDE_MAX:g} and {MAGNITUDE_MAX:g}"
+                )
+    return ranges
 
 
 def value_range(numbers: NDArray[np.float64]) -> tuple[float, ...]:
@@ -77,18 +121,18 @@ def grid_text(grid: tuple[float, ...]) -> str | None:
         return None
 
 
-def _bulk(numbers: NDArray[np.float64], k: int) -> tuple[float, float] | None:
+def _bulk(numbers: NDArray[np.float64], k: int, tail_share: float = TAIL_SHARE) -> tuple[float, float] | None:
     values = np.sort(numbers[~np.isnan(numbers)])
-    tail = max(k, int(TAIL_SHARE * len(values)))
+    tail = max(k, int(tail_share * len(values)))
     if len(values) <= 2 * tail:
         return None
     low, high = float(values[tail]), float(values[-tail - 1])
     return (low, high) if max(-low, high) < MAGNITUDE_MAX / 100 else None
 
 
-def _round_step(least: float, numbers: NDArray[np.float64]) -> float:
+def _round_step(least: float, numbers: NDArray[np.float64] | None = None) -> float:
     """The next of 1, 2, 5, 10, 20, ...; at least 1 for whole numbers."""
-    is_whole = not (np.abs(numbers - np.rint(numbers)) > 0).any()
+    is_whole = numbers is not None and not (np.abs(numbers - np.rint(numbers)) > 0).any()
     least = max(least, 1.0 if is_whole else 1e-12)
     power = 10.0 ** math.floor(math.log10(least))
     return next(power * factor for factor in (1, 2, 5, 10) if power * factor >= least)

@@ -1,6 +1,7 @@
 """Tables with several rows per person: the warning about them, and the keys that stand for their ids."""
 
 import hashlib
+import shlex
 from collections import Counter
 from collections.abc import Collection
 from typing import Any
@@ -22,6 +23,17 @@ def identifier_keys(cells: Any, codes: Collection[str], coded: Counter[str]) -> 
         elif text and not is_marker(text):
             keys[row] = int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) >> 11
     return keys
+
+
+def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
+    """A warning if a person id repeats, for a private study without a unit."""
+    if column is None:
+        return ()
+    return (
+        f"WARNING: this study's ε protects one row, not one person, but column {column.name} has only "
+        f"{column.persons:,} ids in {column.rows:,} rows. To protect persons, draft it with --unit "
+        f"{shlex.quote(column.name)}",
+    )
 
 
 def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False) -> tuple[str, ...]:

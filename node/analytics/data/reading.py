@@ -299,7 +299,7 @@ def read_rows(
 ) -> SiteRows:
     """Read the plan's columns. Raises `TableError`, or `AnalyticsError` with every problem and its remedy."""
     rows, readers = read_columns(source, plan, choices, read_as)
-    problems = [_absent(name, source, plan) for name in readers if name not in (*rows.names, *choices.omit)]
+    problems = [describe_absent(name, source, plan) for name in readers if name not in (*rows.names, *choices.omit)]
     for name, reader in readers.items():
         if isinstance(reader, NumberReader) or name not in choices.drop_undeclared:
             problems += reader.problems(plan.k)
@@ -322,12 +322,16 @@ def read_unchecked(source: TableSource, plan: Plan, choices: Choices, read_as: R
 
 
 def _frame(plan: Plan, rows: Rows, readers: Mapping[str, Reader], choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
-    """The columns, and the rows that the owner did not drop."""
     frame = Frame(
         rows.count,
         {name: reader.values for name, reader in readers.items() if isinstance(reader, NumberReader)},
         {name: reader.values for name, reader in readers.items() if isinstance(reader, LevelReader)},
     )
+    return with_drops(plan, frame, choices)
+
+
+def with_drops(plan: Plan, frame: Frame, choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
+    """The frame with its derived columns, and the rows that the owner did not drop."""
     frame, kept = with_derived(plan, frame, choices.omit), np.ones(frame.rows, np.bool_)
     for name in choices.drop_incomplete:
         kept &= frame.present(name)
@@ -355,8 +359,8 @@ def describe_suspected(codes: Sequence[SuspectedCode]) -> list[str]:
     return [describe_codes(quoted)] if codes else []
 
 
-def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
-    """Read the columns that are not derived, without judging them. An absent column is all missing."""
+def open_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> Rows:
+    """Open the columns that are neither derived nor omitted. Raises `TableError` and `AnalyticsError`."""
     for name in (*choices.missing, *choices.real, *choices.omit, *choices.drop_incomplete, *choices.drop_undeclared):
         plan.column(name)
     if names := [name for name in (*choices.missing, *choices.real) if plan.columns[name].expression]:
@@ -382,6 +386,13 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     missing = {name: plan.columns[name].missing for name in texts}
     rows = open_rows(source, columns=wanted, texts=texts, missing=missing, only=True, read_as=read_as)
     require_readable(rows, source)
+    return rows
+
+
+def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
+    """Read the columns that are not derived, without judging them. An absent column is all missing."""
+    rows = open_columns(source, plan, choices, read_as)
+    stored = {name: column for name, column in plan.columns.items() if not column.expression}
     readers: dict[str, Reader] = {}
     legacy: Legacy = "study" if read_as.is_legacy else None
     for name, column in stored.items():
@@ -444,7 +455,8 @@ def are_counts(column: CategoricalColumn, undeclared: Mapping[str, int], k: int)
     )
 
 
-def _absent(name: str, source: TableSource, plan: Plan) -> str:
+def describe_absent(name: str, source: TableSource, plan: Plan) -> str:
+    """What to do about a column that the table lacks."""
     similar = closest(name, [other for other in column_names(source) if other not in plan.columns])
     rename = f"If it is {similar!r}, rename that" if similar else "Add it"
     return f"{name}: there is no such column. {rename}, or pass {option('--omit', name)} to take part without it"

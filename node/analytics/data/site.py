@@ -4,7 +4,7 @@ A cohort isolates rows if it or its complement has 1 to k - 1 rows, or if it dif
 from one that a query has used on the same data, or from the complete cases of a column that it needs. The site then
 trims it, even at a first query, or vetoes it if its owner prefers that.
 A cohort's rows are decided at its first use and never change, so cohorts that nobody queries cost no rows.
-An exact study has none of these checks, and neither reads nor extends the history.
+Exact and private studies have none of these checks, and neither read nor extend the history.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -17,6 +17,7 @@ from node.analytics.data.choices import NO_CHOICES, Choices, option
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
 from node.analytics.data.deriving import isolating_derived, similar_groups, with_formula_columns
+from node.analytics.data.private_reading import read_private
 from node.analytics.data.private_rows import select_private
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
 from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
@@ -107,6 +108,9 @@ def open_site(
     owners: int = MASKED_SITES_MIN,
 ) -> Site:
     """Read and check a site's table. Raises `TableError` and `AnalyticsError`."""
+    if plan.disclosure == "private":
+        table, problems = read_private(source, plan, choices, read_as)
+        return Site(plan, table.frame, choices, from_mask(table.kept), {}, {}, (), table.notes, problems)
     return check_site(read_rows(source, plan, choices, read_as), plan, choices, history, owners=owners)
 
 

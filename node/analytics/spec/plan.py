@@ -316,8 +316,8 @@ class Plan(Strict):
             raise ValueError("a private study needs epsilon, such as 4")
         if not self.limit:
             raise ValueError(f"epsilon: {self.epsilon:g} is too small to account for; use a larger epsilon or delta")
-        if self.per_site_rules:
-            raise ValueError("a private study has no cell rules: remove per_site_rules")
+        if self.per_site_rules or self.k != K_DEFAULT:
+            raise ValueError("a private study adds noise instead of hiding small cells: remove k and per_site_rules")
         if self.unit is not None and not is_identifier(self.columns.get(self.unit)):
             raise ValueError(f"unit: {self.unit!r} must be a column with `identifier = true`")
         numeric = {name: own for name, own in self.columns.items() if isinstance(own, NumericColumn)}

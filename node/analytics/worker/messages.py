@@ -33,6 +33,7 @@ class Loaded(Strict):
     """See `node.analytics.data.site.Site`."""
 
     rows: int
+    """What the approval publishes. In a private study with a unit, it is the number of persons."""
     incomplete: tuple[str, ...]
     vetoes: dict[str, Rule]
     notes: tuple[str, ...]

@@ -1,12 +1,13 @@
 """The worker process of a study. It keeps the site's rows in memory, and answers one request at a time."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from node.analytics.data.open_columns import Added, describe_levels, find_levels, unconfirmed_levels
-from node.analytics.data.persons import person_notes
+from node.analytics.data.persons import person_notes, unit_notes
+from node.analytics.data.private_rows import unit_count
 from node.analytics.data.reading import read_unchecked
 from node.analytics.data.site import Site, open_site
 from node.analytics.data.versions import compare_versions
@@ -64,6 +65,8 @@ class Worker:
             if added := find_levels(source, declared, request.table.choices, read_as):
                 plan = encode_plan(with_added_levels(declared, [(name, one) for name in added for one in added[name]]))
         site = self._site(request.table, plan, history)
+        if site.plan.disclosure == "private":
+            return _private_review(site, request), ()
         notes, vetoes = site.notes[:NOTES_MAX], dict(site.vetoes)
         if request.again:
             notes += person_notes(
@@ -107,6 +110,15 @@ class Worker:
                 raise AnalyticsError(f"{path.name} changed while it was being read")
             self._loaded = key, site
         return self._loaded[1]
+
+
+def _private_review(site: Site, request: Load) -> Loaded:
+    notes, table = site.notes[:NOTES_MAX], request.table
+    if request.again and site.plan.unit is None:
+        read_as = replace(parse_read_as(table.read_as), is_cellwise=True)
+        notes += unit_notes(find_person_column(file_source(Path(table.path)), read_as))
+    units = unit_count(site.plan, site.frame)
+    return Loaded(rows=units, incomplete=(), vetoes={}, notes=notes, problems=site.problems)
 
 
 def _compare(request: Compare, encoded_plan: bytes) -> Reply:

@@ -16,7 +16,10 @@ from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.operator import Outcome
 
-_COLUMN_CHANGES = ("k", "disclosure", "levels", "numeric", "missing", "cuts", "time_grids", "derive", "dates")
+_COLUMN_CHANGES = (
+    *("k", "disclosure", "epsilon"),
+    *("levels", "numeric", "missing", "cuts", "time_grids", "derive", "dates", "ranges"),
+)
 _COHORT_CHANGES = ("cohort", "where", "complete", "exposures")
 
 

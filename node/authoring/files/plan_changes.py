@@ -29,7 +29,7 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
     rows = [
         (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
-        for name in ("disclosure", "k", "per_site_rules")
+        for name in ("disclosure", "epsilon", "delta", "unit", "k", "per_site_rules")
         if getattr(old, name) != getattr(new, name)
     ]
     for what, before, after in (
@@ -78,6 +78,8 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
         yield "date"
     else:
         yield "numeric" if column.resolution is None else f"numeric in steps of {column.resolution:.15g}"
+        if column.range:
+            yield f"range {' to '.join(repr(bound).removesuffix('.0') for bound in column.range)}"
         for points, noun in ((column.cuts, "cut"), (column.time_grid, "survival time")):
             if points:
                 yield f"{counted(len(points), noun)} from {points[0]:g} to {points[-1]:g}"

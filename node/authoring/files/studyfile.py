@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, get_args
 
-from pydantic import AfterValidator, Field, ValidationError
+from pydantic import AfterValidator, Field, StrictBool, ValidationError
 
 from node.analytics.data.grids import grid_text, parse_grid
 from node.analytics.errors import AnalyticsError
@@ -52,7 +52,8 @@ owners = {owners}  # the members with data
 analysts = {analysts}  # the members that may query
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
-expires = {expires}  # the last day, in UTC
+expires = {expires}  # the last day, in UTC"""
+_RULES = """\
 disclosure = {disclosure}  # "guarded", or "exact" for R's results if the owners trust the analysts with the rows
 k = {k}  # the smallest cell or cohort, in rows
 per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too
@@ -69,6 +70,27 @@ per_site_rules = {per_site_rules}  # true applies the cell rules to each site's 
 #   [derived]
 #   bmi = "weight / (height / 100)^2"
 #   days = "last_visit - enrolled\""""
+_PRIVATE_RULES = """\
+disclosure = "private"  # results have noise, and each query spends a share of epsilon
+epsilon = {epsilon}  # for all queries together; a smaller one protects more, and adds more noise
+delta = {delta}
+{unit}
+
+# The noise doesn't protect the plan. A draft takes its ranges, levels and missing codes from one site's rows.
+# Replace them with public ones, such as a codebook's, or check that they are public. Then set this to true.
+confirmed_public = {confirmed_public}
+
+# A column with `levels` is categorical. The first is the reference; of two, the second is the outcome or event.
+# Any other is numeric, and has:
+#   range = [0, 120]          means and models clip values to it, so it should cover nearly all of them
+#   cuts = [18, 40, 65]       optional: the edges of histogram bins; "10:90:5" is from 10 to 90 in steps of 5
+#   time_grid = "90:1800:90"  optional: the times at which survival curves may step; each adds noise
+# Both may have `missing` codes, such as [-9, "unknown"]. Any value that doesn't fit its column is missing too.
+# To compute a column from others, add a table such as:
+#   [columns.bmi]
+#   expression = "weight / (height / 100)^2"
+#   range = [10, 70]"""
+_ROW_UNIT = "# Epsilon covers one row. If a person can have several, draft the study with --unit COLUMN."
 _ABOUT = """\
 # To tell approvers who is responsible, add a table [about] with any of investigator, contact, ethics_reference and
 # description. They can never be erased from the ledger, so prefer an office to a person."""
@@ -77,11 +99,14 @@ _COHORTS = """\
 # If two differ by fewer than k of a site's rows, that site trims the later one. For a subgroup, add a line such as:
 #   older_women = { where = ["age >= 65", "sex == 'Female'"], complete = ["weight"] }
 [cohorts]"""
-_EXACT_COHORTS = """\
+_OPEN = """\
 # A column with `open = true` gains the other levels that the owners have, when they approve.
+"""
+_FREE_COHORTS = """\
 # A query uses its own complete cases, and may have --where. To name a subgroup for --cohort, add a line such as:
 #   older_women = { where = ["age >= 65", "sex == 'Female'"] }
 [cohorts]"""
+_COHORT_HEADINGS: Final = {"guarded": _COHORTS, "exact": _OPEN + _FREE_COHORTS, "private": _FREE_COHORTS}
 
 
 class StudyFileError(ExplainedError):
@@ -126,6 +151,8 @@ class StudyFile(Strict):
     """The number of queries, including blocked ones."""
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
+    confirmed_public: StrictBool = False
+    """Whether the plan's columns, ranges, levels, missing codes and cohorts are public. A private study needs true."""
     about: AboutTable = AboutTable()
     """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
     plan: Plan
@@ -157,6 +184,7 @@ def new_study(
 
 def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None) -> StudyFile:
     """The file of a study on the ledger. Raises `AnalyticsError` and `StudyFileError`."""
+    plan = decode_plan(terms.plan)
     fields = {
         "name": terms.name,
         "purpose": terms.purpose,
@@ -165,9 +193,10 @@ def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None) -> Stu
         "queries": [kind for kind in KINDS if kind in terms.kinds],
         "quota": terms.quota,
         "about": dict(about or {}),
+        "confirmed_public": plan.disclosure == "private",
         "expires": _EPOCH + datetime.timedelta(days=(terms.expires_ms - 1) // DAY_MS),
     }
-    return _validated(fields, decode_plan(terms.plan))
+    return _validated(fields, plan)
 
 
 def read_study_file(path: Path) -> StudyFile:
@@ -187,17 +216,21 @@ def read_study_file(path: Path) -> StudyFile:
         plan_keys = (*Plan.model_fields, "derived")
         _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
         plan = _plan({key: fields.pop(key) for key in plan_keys if key in fields})
-        return _validated(fields, plan)
+        study = _validated(fields, plan)
+        if plan.disclosure == "private" and not study.confirmed_public:
+            raise StudyFileError(
+                "all members can read a private study's plan without noise, and a draft takes its ranges, levels and "
+                "missing codes from your rows. Replace them with public ones, or check that they are public. Then set "
+                "confirmed_public = true at the top of the file"
+            )
+        return study
     except (AnalyticsError, StudyFileError) as error:
         raise StudyFileError(f"{path}: {error}") from error
 
 
 def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     """The commented file. `read_study_file` returns the same study for it."""
-    values = study.model_dump(exclude={"plan", "about"}) | study.plan.model_dump(
-        include={"disclosure", "k", "per_site_rules"}
-    )
-    blocks = [_TERMS.format_map({key: _value(value) for key, value in values.items()})]
+    blocks = [_head(study)]
     for name, column in study.plan.columns.items():
         fields = declared_fields(study.plan, name) if column.expression else column.model_dump(exclude_defaults=True)
         comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
@@ -209,8 +242,16 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     cohorts = [f"{_key(name)} = {_cohort_text(cohort)}" for name, cohort in study.plan.cohorts.items()]
     about = [f"{key} = {quoted(text)}" for key, text in study.about.model_dump(exclude_defaults=True).items()]
     blocks.append("\n".join(["[about]", *about]) if about else _ABOUT)
-    heading = _COHORTS if study.plan.disclosure == "guarded" else _EXACT_COHORTS
+    heading = _COHORT_HEADINGS[study.plan.disclosure]
     return "\n\n".join([*blocks, "\n".join([heading, *cohorts])]) + "\n"
+
+
+def _head(study: StudyFile) -> str:
+    plan = study.plan
+    fields = study.model_dump(exclude={"plan", "about"}) | plan.model_dump(exclude={"columns", "cohorts"})
+    values = {key: _value(value) for key, value in fields.items() if value is not None}
+    values["unit"] = f"unit = {values['unit']}  # epsilon covers all of a person's rows" if plan.unit else _ROW_UNIT
+    return f"{_TERMS}\n{_PRIVATE_RULES if plan.disclosure == 'private' else _RULES}".format_map(values)
 
 
 def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:

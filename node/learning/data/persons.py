@@ -5,12 +5,10 @@ never ids.
 """
 
 import json
-import re
 from collections.abc import Callable
 from dataclasses import replace
-from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 import pyarrow as pa
@@ -22,25 +20,18 @@ from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
-from node.tables import TableError, as_text, file_source, find_person_column, is_na, parse_read_as, plain
+from node.tables import TableError, as_text, file_source, find_person_column, parse_read_as, plain
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.
     from node.learning.data.datasets import Examples
 from node.tables.normalization import normalize_text
+from node.tables.persons import EXACT_ID_MAX, canonical_id
 
 NO_GROUP_IDS: Final = (
     f'The job has unit = "{GROUP_IDS}", so its program must define {GROUP_IDS}(data, config), which returns the id of '
     "each example's person."
 )
-_EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): 2**53}
-"""From here on, neighbouring integers share one value, which would merge persons."""
-_EXPONENT_FORM_MAX: Final = 10**11
-"""R writes the id 100000 as 1e+05. From here on, Excel uses that form too, and drops digits."""
-_EXPONENT_FORM: Final = re.compile(r"-?[0-9](\.[0-9]+)?[eE]\+[0-9]{1,3}")
-_WHOLE_NUMBER: Final = re.compile(r"(-?[0-9]+)\.0+")
-_MISSING: Final = "the id is missing, so the row's person is unknown; fill it in, or remove the row"
-_ROUNDED: Final = "the id is a floating-point number that may have lost digits; export the ids as integers or text"
 
 
 def with_persons(recipe: Recipe, rows: Rows, path: Path) -> Rows:
@@ -138,14 +129,14 @@ def _persons(cells: pa.Array, is_labelled: Mask | None, place_of: Callable[[int]
     """Return each row's canonical id, or null for an unlabelled row's invalid one. `place_of` locates a row."""
     if pa.types.is_nested(cells.type):
         raise LearnerError(f"Invalid id in {place_of(0)}: it has type {cells.type}, but must be a number or text.")
-    exact_max = _EXACT_MAX.get(cells.type, 0)
+    exact_max = EXACT_ID_MAX.get(cells.type, 0)
     cells = as_text(cells) if pa.types.is_temporal(cells.type) else plain(cells)
     cells = normalize_text(cells) if pa.types.is_string(cells.type) else cells
     encoded, ids = cells.dictionary_encode(null_encoding="encode"), list[str | None]()
     errors: dict[int, ValueError] = {}
     for code, value in enumerate(encoded.dictionary.to_pylist()):
         try:
-            ids.append(_canonical(value, exact_max))
+            ids.append(canonical_id(value, exact_max))
         except ValueError as error:
             ids.append(None)
             errors[code] = error
@@ -154,21 +145,6 @@ def _persons(cells: pa.Array, is_labelled: Mask | None, place_of: Callable[[int]
     if len(invalid := np.flatnonzero(is_invalid if is_labelled is None else is_invalid & is_labelled)):
         raise LearnerError(f"Invalid id in {place_of(int(invalid[0]))}: {errors[codes[invalid[0]]]}.")
     return pa.array(ids, pa.string()).dictionary_encode().take(encoded.indices)
-
-
-def _canonical(value: Any, exact_max: int) -> str:
-    """Return one text for every way of storing an id, such as 12, 12.0 and "12". Raises `ValueError`."""
-    if isinstance(value, float) and abs(value) >= exact_max:
-        raise ValueError(_ROUNDED)
-    text = value.hex() if isinstance(value, bytes) else f"{value:f}" if isinstance(value, Decimal) else str(value)
-    if value is None or not text or is_na(text):
-        raise ValueError(_MISSING)
-    if _EXPONENT_FORM.fullmatch(text):
-        if abs(number := Decimal(text)) >= _EXPONENT_FORM_MAX:
-            raise ValueError(_ROUNDED)
-        text = f"{number:f}"
-    text = whole[1] if (whole := _WHOLE_NUMBER.fullmatch(text)) else text
-    return "0" if text == "-0" else text
 
 
 def _similar_rows(persons: pa.DictionaryArray) -> list[tuple[int, int]]:

@@ -49,6 +49,9 @@ def read_statistical_file(
     count, chunks = _scan(file, columns)
     expected = match_names([*texts, *numbers], names)
     for name, column in zip(names, columns, strict=True):
+        if read_as.is_cellwise:
+            # The declared labels decide, not those that the rows use.
+            column.used_labels, column.unlabelled = dict(column.variable.value_labels), set()
         if not read_as.codes:
             column.choose_labels(texts.get(expected.get(name, name), ()), is_number=expected.get(name) in numbers)
     # A label is stored once, but copied into every cell.

@@ -78,7 +78,7 @@ def _check_variable(variable: Variable, plan: Plan) -> None:
     if isinstance(plan.columns.get(name), NumericColumn):
         if variable.transform == "factor":
             inline = f"List its values, as in factor({quote(name)}, levels = c(0, 0.5, 1))."
-            remedy = inline if plan.disclosure == "exact" else _declare(name)
+            remedy = inline if plan.disclosure != "guarded" else _declare(name)
             raise AnalyticsError(f"{variable.label} needs levels, but the study declares {name} as numeric. {remedy}")
     elif variable.transform not in ("none", "factor") and not declared_numbers(plan, name):
         raise AnalyticsError(f"{variable.label} needs numbers, but {name} is categorical. Write {quote(name)} alone.")

@@ -205,7 +205,7 @@ def test_invalid_queries_are_rejected(plan, query, version, message):
 
 def test_plans_have_two_levels_which_the_ledger_can_tell_apart():
     assert [is_exact(encode_plan(amend(plan, k=9))) for plan in (GUARDED, EXACT)] == [False, True]
-    with pytest.raises(AnalyticsError, match="differentially private statistics are not available yet"):
+    with pytest.raises(AnalyticsError, match="an amendment cannot change to or from `private`"):
         amend(GUARDED, disclosure="private")
     with pytest.raises(AnalyticsError, match="'bp is missing' needs an exact study"):
         amend(GUARDED, where=["bp is missing"])

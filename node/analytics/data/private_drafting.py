@@ -1,0 +1,87 @@
+"""Drafts the plan of a private study.
+
+Its columns, levels, missing codes and ranges are suggestions from one site's rows, which ε does not cover. So a private
+study's file is invalid until its author confirms that they are public. Cuts and time grids follow from the ranges.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from node.analytics.data.choices import NO_CHOICES, option
+from node.analytics.data.column_names import is_time
+from node.analytics.data.drafting import Draft, draft_plan
+from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
+from node.analytics.data.persons import person_notes, unit_notes
+from node.analytics.data.reading import read_columns, suspected_codes
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.names import unknown
+from node.analytics.spec.plan import ALL, K_DEFAULT, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.ml.accounting import DEFAULT_DELTA
+from node.tables import TableSource, column_names, find_person_column
+from node.tables.read_as import AUTO_DETECT, ReadAs
+
+
+def draft_private_plan(
+    source: TableSource,
+    read_as: ReadAs = AUTO_DETECT,
+    *,
+    epsilon: float | None,
+    delta: float | None = None,
+    unit: str | None = None,
+    ranges: Sequence[str] = (),
+) -> Draft:
+    """`ranges` are the values of `--range`. Raises `TableError` and `AnalyticsError`."""
+    if epsilon is None:
+        raise AnalyticsError("a private study needs a limit on what its queries reveal: pass --epsilon, such as 4")
+    declared, names = parse_ranges(ranges), column_names(source, read_as)
+    if strangers := [name for name in (*declared, *([] if unit is None else [unit])) if name not in names]:
+        raise unknown("column", strangers[0], names)
+    if unit in declared:
+        raise AnalyticsError(f"{unit} identifies persons, so it has no range: remove that --range")
+    guarded = draft_plan(source, read_as)
+    bounds = _suggested_ranges(source, guarded.plan, read_as) | declared
+    columns: dict[str, Any] = {}
+    comments, left_out = dict(guarded.comments), dict(guarded.left_out)
+    for name in names:
+        column = guarded.plan.columns.get(name)
+        if name == unit:
+            columns[name], comments[name] = NumericColumn(identifier=True), "the persons; no result shows these ids"
+        elif name in bounds:
+            columns[name] = _numeric(name, column, *bounds[name])
+        elif isinstance(column, CategoricalColumn):
+            columns[name] = column
+        elif column is not None:
+            left_out[name] = f"too few values to suggest a range; pass {option('--range', name, 'LOW,HIGH')}"
+    left_out = {name: why for name, why in left_out.items() if name not in columns}
+    guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
+    plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
+
+    person = find_person_column(source, read_as)
+    outdated = (*person_notes(person, K_DEFAULT), *(f"left out {name!r}: " for name in guarded.left_out))
+    notes = (
+        *(note for note in guarded.notes if not note.startswith(outdated)),
+        *(f"left out {name!r}: {why}" for name, why in left_out.items()),
+        *unit_notes(None if unit else person),
+        "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
+        "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
+    )
+    return Draft(plan, comments, left_out, notes)
+
+
+def _suggested_ranges(source: TableSource, plan: Plan, read_as: ReadAs) -> dict[str, tuple[float, float]]:
+    readers = read_columns(source, plan, NO_CHOICES, read_as)[1]
+    codes, ranges = suspected_codes(readers, NO_CHOICES, read_as), {}
+    for name, reader in readers.items():
+        if isinstance(reader.column, NumericColumn):
+            values = np.asarray(reader.values, np.float64)
+            is_code = np.isin(values, [code.value for code in codes if code.column == name])
+            if bounds := wide_range(values[~is_code], plan.k):
+                ranges[name] = bounds
+    return ranges
+
+
+def _numeric(name: str, drafted: Column | None, low: float, high: float) -> dict[str, Any]:
+    grids = {"cuts": cuts_within(low, high), "time_grid": times_within(high) if is_time(name) and low >= 0 else ()}
+    return {"kind": "numeric", "range": (low, high), "missing": () if drafted is None else drafted.missing, **grids}

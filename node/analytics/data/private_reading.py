@@ -1,0 +1,313 @@
+"""Reads a site's table for a private study. A cell is read on its own, and one that doesn't fit the plan is missing.
+
+The other studies infer a column's notation from all its cells, so one row could change how the others are read. The
+notes and problems quote values, and are for the data owner only.
+"""
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from node.analytics.data.choices import Choices, option
+from node.analytics.data.dates import day_numbers, placeholder_problem
+from node.analytics.data.private_rows import without_infinities
+from node.analytics.data.reading import (
+    UNDECLARED_CODE,
+    SiteRows,
+    describe_absent,
+    describe_suspected,
+    open_columns,
+    rows_text,
+    with_drops,
+)
+from node.analytics.data.values import is_marker
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.conditions import as_number
+from node.analytics.spec.names import listed
+from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
+from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.tables import MISSING_MARKERS, Rows, TableSource, as_text, find_missing_codes, plain
+from node.tables.checkboxes import ticks
+from node.tables.matcher import NO_CODE, Matcher, cell_texts, find_codes
+from node.tables.notation import Notation, to_standard_form
+from node.tables.persons import EXACT_ID_MAX, canonical_id
+from node.tables.read_as import ReadAs
+from node.tables.typed import typed, widened
+
+STOPPING_ROWS_MIN: Final = 10
+STOPPING_SHARE_MIN: Final = 0.01
+"""A doubt about this many of a column's values stops the approval. About fewer, it is a warning."""
+_TEXTS_MAX: Final = 1_000
+_SHOWN_CHARACTERS_MAX: Final = 40
+_DAY_OR_MONTH_FIRST: Final = "^[0-9]{1,2}[/-][0-9]{1,2}[/-][0-9]{4}"
+
+Values = NDArray[np.float64] | NDArray[np.int16]
+
+
+class _Reader(ABC):
+    """Converts one column's batches, and counts the cells that don't fit."""
+
+    def __init__(self, name: str, codes: Sequence[str]) -> None:
+        self.name, self.codes = name, codes
+        self.unfit_rows = 0
+        self.unfit: Counter[str] = Counter()
+        """The rows with each of the first `_TEXTS_MAX` such texts."""
+
+    @abstractmethod
+    def convert(self, stored: Any) -> Values:
+        """The values of a batch."""
+
+    @property
+    @abstractmethod
+    def remedy(self) -> str:
+        """What may make the other cells fit."""
+
+    def _count_unfit(self, text: str, rows: int) -> None:
+        self.unfit_rows += rows
+        if len(self.unfit) < _TEXTS_MAX or text in self.unfit:
+            self.unfit[text] += rows
+
+    def _count_invalid(self, cells: Any) -> None:
+        for entry in pc.value_counts(as_text(cells)).to_pylist() if len(cells) else ():
+            if entry["values"] not in MISSING_MARKERS:
+                self._count_unfit(entry["values"] or str(cells.type), entry["counts"])
+
+
+class _Numbers(_Reader):
+    def __init__(self, name: str, codes: Sequence[str], *, is_rounded: bool) -> None:
+        super().__init__(name, codes)
+        self._is_rounded = is_rounded
+
+    def convert(self, stored: Any) -> Values:
+        cells = digits = widened(stored)
+        if pa.types.is_string(cells.type):
+            lower = pc.utf8_lower(cells)
+            digits = pc.if_else(pc.equal(lower, "true"), "1", pc.if_else(pc.equal(lower, "false"), "0", cells))
+        elif pa.types.is_boolean(cells.type):
+            cells = digits = cells.cast(pa.int8())
+        parsed, is_invalid = (each.to_numpy(zero_copy_only=False) for each in typed("number", digits))
+        is_coded = find_codes(digits, parsed, self.codes, pa.float32() if self._is_rounded else stored.type) != NO_CODE
+        self._count_invalid(cells.filter(is_invalid & ~is_coded))
+        return np.where(is_coded, np.nan, parsed + 0.0)
+
+    @property
+    def remedy(self) -> str:
+        return "For numbers such as 1,5 or 1,234.5, pass --read-as decimal-comma or --read-as decimal-point"
+
+
+class _Dates(_Reader):
+    def __init__(self, name: str, codes: Sequence[str], *, day_first: bool | None) -> None:
+        super().__init__(name, codes)
+        self._day_first = day_first
+
+    def convert(self, stored: Any) -> Values:
+        cells = dates = plain(stored)
+        if pa.types.is_string(cells.type):
+            cells = pc.if_else(pc.is_in(cells, pa.array(self.codes, pa.string())), None, cells)
+            order = None if self._day_first is None else "dmy" if self._day_first else "mdy"
+            is_ambiguous = pc.match_substring_regex(cells, _DAY_OR_MONTH_FIRST)
+            dates = pc.if_else(is_ambiguous, _iso(cells, order), _iso(_iso(cells, "ymd"), "dmy"))
+            dates = pc.replace_substring_regex(dates, "^([0-9]{4}-[0-9]{2}-[0-9]{2})[ T].*", r"\1")
+        days, invalid, _ = day_numbers(dates, self.codes)
+        self._count_invalid(cells.take(invalid))
+        return days
+
+    @property
+    def remedy(self) -> str:
+        return "For dates such as 01/02/2024, pass --read-as day-first or --read-as month-first"
+
+
+class _Ids(_Reader):
+    """Numbers the ids. Unlike hashes, two persons never share a number."""
+
+    def __init__(self, name: str, codes: Sequence[str]) -> None:
+        super().__init__(name, codes)
+        self._numbers: dict[str, int] = {}
+
+    def convert(self, stored: Any) -> Values:
+        cells = plain(stored)
+        encoded = (cells if pa.types.is_floating(cells.type) else _scalars(cells)).dictionary_encode()
+        indices = encoded.indices.fill_null(len(encoded.dictionary)).to_numpy()
+        exact_max, numbers = EXACT_ID_MAX.get(stored.type, 0), np.full(len(encoded.dictionary) + 1, np.nan)
+        for at, (value, rows) in enumerate(zip(encoded.dictionary.to_pylist(), np.bincount(indices), strict=False)):
+            try:
+                if (id_ := canonical_id(value, exact_max)) not in self.codes:
+                    numbers[at] = self._numbers.setdefault(id_, len(self._numbers))
+            except ValueError:
+                if not is_marker(str(value)):
+                    self._count_unfit(str(value), int(rows))
+        return numbers[indices]
+
+    @property
+    def remedy(self) -> str:
+        return "Export long ids as text, because a floating-point number may have lost digits"
+
+    def similar(self) -> list[str]:
+        """The first two ids, if any, that may be spellings of one: 007 and 7, or a1 and A1."""
+        seen: dict[str, str] = {}
+        pairs = ([seen.setdefault(id_.casefold().lstrip("+0"), id_), id_] for id_ in self._numbers)
+        return next((pair for pair in pairs if pair[0] != pair[1]), [])
+
+
+class _Levels(_Reader):
+    def __init__(self, name: str, codes: Sequence[str], column: CategoricalColumn) -> None:
+        super().__init__(name, codes)
+        self._column, self._matcher = column, Matcher(column.levels, codes)
+        self.marks: Counter[str] = Counter()
+        """The rows with each mark of a checkbox."""
+
+    def convert(self, stored: Any) -> Values:
+        encoded = _scalars(plain(stored)).dictionary_encode()
+        texts = [*cell_texts(encoded.dictionary), None]
+        indices = encoded.indices.fill_null(len(texts) - 1).to_numpy()
+        rows = np.bincount(indices, minlength=len(texts)).tolist()
+        return np.array(list(map(self._code, texts, rows)), np.int16)[indices]
+
+    def _code(self, text: str | None, rows: int) -> int:
+        levels, text = self._column.levels, text or ""
+        name = self._matcher.spelling(text)
+        if name in self.codes:
+            return MISSING_CODE
+        if self._column.checkbox and (is_ticked := _tick(text)) is not None:
+            self.marks[text] += rows * is_ticked
+            return int(is_ticked != bool(_tick(levels[0])))
+        if name in levels:
+            return levels.index(name)
+        if not text or is_marker(text):
+            return MISSING_CODE
+        self._count_unfit(text, rows)
+        return UNDECLARED_CODE
+
+    @property
+    def remedy(self) -> str:
+        return (
+            f"The study has the levels {listed(self._column.levels)}. Recode other spellings with `lepton data "
+            f"convert`, or add a public level with: lepton study amend {option('--level', self.name, 'LEVEL')}"
+        )
+
+
+def read_private(
+    source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs
+) -> tuple[SiteRows, tuple[str, ...]]:
+    """The plan's columns, and the problems that prevent a new approval. Those never stop a query.
+
+    Raises `TableError` and `AnalyticsError` for the file's structure, but not for a value.
+    """
+    if plan.unit in choices.omit:
+        raise AnalyticsError(f"{plan.unit} identifies the persons whom the study protects, so it cannot be omitted")
+    rows = open_columns(source, plan, choices, replace(read_as, is_cellwise=True, is_legacy=False))
+    stored = [name for name, column in plan.columns.items() if not column.expression]
+    if absent := [describe_absent(name, source, plan) for name in stored if name not in (*rows.names, *choices.omit)]:
+        raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *absent]))
+    readers = {name: _reader(name, plan, choices, read_as, rows) for name in rows.names}
+    frame = _read(source, plan, rows, readers)
+    frame, kept = with_drops(plan, frame, choices)
+    for codes in frame.codes.values():
+        codes[codes == UNDECLARED_CODE] = MISSING_CODE
+    frame = without_infinities(frame, [name for name in plan.columns if name not in stored])
+
+    notes, problems = [*rows.notes, *_notes(plan, frame, readers, choices)], []
+    for name, reader in readers.items():
+        values = int(frame.present(name).sum()) + reader.unfit_rows
+        for affected, text in _doubts(reader, frame, choices, read_as, rows):
+            if affected >= max(STOPPING_ROWS_MIN, STOPPING_SHARE_MIN * values):
+                problems.append(text)
+            else:
+                notes.append(f"WARNING: {text}")
+    return SiteRows(frame, kept, tuple(notes)), tuple(problems)
+
+
+def _reader(name: str, plan: Plan, choices: Choices, read_as: ReadAs, rows: Rows) -> _Reader:
+    column = plan.columns[name]
+    codes = (*column.missing, *choices.missing.get(name, ()))
+    if isinstance(column, CategoricalColumn):
+        return _Levels(name, codes, column)
+    if column.date:
+        return _Dates(name, codes, day_first=read_as.day_first)
+    return _Ids(name, codes) if column.identifier else _Numbers(name, codes, is_rounded=name in rows.rounded)
+
+
+def _read(source: TableSource, plan: Plan, rows: Rows, readers: dict[str, _Reader]) -> Frame:
+    """The columns that are not derived. An omitted one is all missing."""
+    stored = {name: column for name, column in plan.columns.items() if not column.expression}
+    numbers = {name: np.full(rows.count, np.nan) for name in stored if isinstance(stored[name], NumericColumn)}
+    codes = {name: np.full(rows.count, MISSING_CODE, np.int16) for name in stored if name not in numbers}
+    start = 0
+    for batch in rows.batches:
+        if (end := start + len(batch.rows)) > rows.count:
+            raise AnalyticsError(f"{source.name} changed while it was read: try again")
+        for name, reader in readers.items():
+            (numbers if name in numbers else codes)[name][start:end] = reader.convert(batch.cells.column(name))
+        start = end
+    # The first pass also counts lines of blanks.
+    return Frame(rows.count, numbers, codes).take(slice(start))
+
+
+def _doubts(reader: _Reader, frame: Frame, choices: Choices, read_as: ReadAs, rows: Rows) -> list[tuple[int, str]]:
+    """What may be misread in a column, each with the number of rows."""
+    name, doubts = reader.name, []
+    if reader.unfit_rows and name not in choices.drop_undeclared:
+        texts = [text for text, _ in reader.unfit.most_common(3)]
+        text = (
+            f"{name}: values such as {listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts)} don't fit the study, and "
+            f"count as missing in {rows_text(reader.unfit_rows)}. If they are missing, pass "
+            f"{option('--missing', name, texts[0])}. {reader.remedy}"
+        )
+        doubts.append((reader.unfit_rows, text))
+    if isinstance(reader, _Numbers):
+        real = {*read_as.real_in(name), *(as_number(text) for text in choices.real.get(name, ()))}
+        known, labelled = {number for number in real if number is not None}, rows.nonresponses.get(name, ())
+        for code in find_missing_codes(name, frame.numbers[name], real=known, labelled=labelled):
+            doubts += [(code.rows, text) for text in describe_suspected([code])]
+    if isinstance(reader, _Dates):
+        doubts += [(0, text) for text in placeholder_problem(name, frame.numbers[name])]
+    if isinstance(reader, _Levels) and (marks := list(+reader.marks)):
+        is_doubtful = ticks(pa.array(marks))[1].to_pylist()
+        if crosses := [mark for mark, is_cross in zip(marks, is_doubtful, strict=True) if is_cross]:
+            text = f"{name}: {listed(crosses)} counts as yes, beside check marks. Recode it with `lepton data convert`"
+            crossed = sum(reader.marks[mark] for mark in crosses)
+            doubts.append((min(crossed, reader.marks.total() - crossed), text))
+    return doubts
+
+
+def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choices) -> list[str]:
+    notes = []
+    for name, values in frame.numbers.items():
+        low, high = plan.numeric(name).range or (-np.inf, np.inf)
+        if outside := int(np.count_nonzero((values < low) | (values > high))):
+            notes.append(
+                f"{name}: {rows_text(outside)} outside the range {low:g} to {high:g}, to which means and models clip"
+            )
+    if empty := [name for name in plan.columns if name not in choices.omit and not frame.present(name).any()]:
+        notes.append(f"WARNING: every value of {listed(empty)} is missing, so models with it use no rows of this site")
+    if isinstance(ids := readers.get(plan.unit or ""), _Ids):
+        if unknown := int(np.count_nonzero(~frame.present(ids.name))):
+            notes.append(f"WARNING: {ids.name}: no query uses the {rows_text(unknown)} without an id")
+        if similar := ids.similar():
+            notes.append(
+                f"WARNING: {ids.name}: {listed(similar)} count as two persons. If they are one, write them alike, or ε "
+                "does not cover that person"
+            )
+    return notes
+
+
+def _iso(cells: Any, order: str | None) -> Any:
+    return to_standard_form(cells, Notation("timestamp[s]", day_order=order))
+
+
+def _scalars(cells: Any) -> Any:
+    """Cells whose distinct values Arrow can find and Python can hold."""
+    return as_text(cells) if pa.types.is_nested(cells.type) or pa.types.is_temporal(cells.type) else cells
+
+
+def _tick(text: str) -> bool | None:
+    """Whether a checkbox with this text says yes; None if it is no mark."""
+    is_ticked: bool | None = ticks(pa.array([text]))[0][0].as_py()
+    return is_ticked

@@ -1,0 +1,199 @@
+"""From a site's file to its messages: one row or person adds its own clipped vector, and changes nothing else."""
+
+import csv
+import math
+from fractions import Fraction
+from functools import cache
+
+import numpy as np
+import pytest
+from hypothesis import HealthCheck, example, given, settings
+from hypothesis import strategies as st
+
+from node.analytics.data.choices import NO_CHOICES
+from node.analytics.data.site import open_site
+from node.analytics.private.computation import PrivateComputation
+from node.analytics.private.registry import private_procedure_for
+from node.analytics.spec.derived import parse_with_derived
+from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
+from node.analytics.spec.formula.models import glm_query
+from node.analytics.spec.plan import encode_plan
+from node.analytics.spec.query import Analysis
+from node.analytics.spec.recipe import encode_recipe
+from node.analytics.spec.survival import KaplanMeier
+from node.analytics.worker.messages import Contribute, Load, Table
+from node.analytics.worker.process import Worker
+from node.programs.extra_files import digest_of
+from node.tables import file_source
+
+SITES = ("east", "west")
+NAMES = ("id", "age", "weight", "days", "died", "grade", "smoker", "seen")
+COLUMNS = {
+    "id": {"kind": "numeric", "identifier": True},
+    "age": {"kind": "numeric", "range": (0, 120), "cuts": (40, 60), "missing": ("-9",)},
+    "weight": {"kind": "numeric", "range": (0, 300)},
+    "days": {"kind": "numeric", "range": (0, 1000), "time_grid": (100, 300, 900)},
+    "died": {"kind": "categorical", "levels": ("no", "yes")},
+    "grade": {"kind": "categorical", "levels": ("4.1", "5", "6")},
+    "smoker": {"kind": "categorical", "levels": ("no", "yes"), "checkbox": True},
+    "seen": {"kind": "numeric", "date": True},
+    "ratio": {"expression": "weight / age", "range": (0, 10)},
+    "late": {"expression": 'seen > "2020-06-01"'},
+}
+QUERIES = {
+    "count": lambda plan: Count(where=("ratio > 1", "seen >= 2020-03-01")),
+    "crosstab": lambda plan: Crosstab(row="grade", column="smoker"),
+    "histogram": lambda plan: Histogram(column="age", by="site"),
+    "table1": lambda plan: Table1(variables=("age", "weight", "ratio", "grade", "late"), by="died"),
+    "km": lambda plan: KaplanMeier(time="days", event="died", by="smoker"),
+    "linear": lambda plan: glm_query("weight ~ age * smoker + log(days) + I(1 / age) + site", plan),
+    "logistic": lambda plan: glm_query("died ~ I(age^2) + grade + exp(weight / 99) + late", plan, family="binomial"),
+}
+ODD = (
+    *("", " ", "NA", "?", "-9", "999", "unknown", "nan", "inf", "-inf", "true", "0", "-1", "1e308", "-1e308", "1e999"),
+    *("1e-320", "9" * 400, "1,5", "1.234", "1,234.5", "1,2,3", "\N{FULLWIDTH DIGIT SEVEN}", "a\nb"),
+    # Other studies would read the column's other cells differently beside these.
+    *("2", "4.10", "04.1", "✓", "13/01/2020", "01/13/2020", "2020-02-30", "9999-12-31", "2020-01-01 10:00+99:99"),
+)
+ORDINARY = ("61", "80.125", "250", "1", "4.100", "x", "2020-07-01")
+unit_rows = st.lists(
+    st.tuples(*(st.just(ordinary) | st.sampled_from(ODD) for ordinary in ORDINARY)), min_size=1, max_size=4
+)
+
+
+def other_rows():
+    rng = np.random.default_rng(0)
+    return [
+        (
+            f"p{row // 2 if row < 100 else row % 37}",
+            rng.integers(20, 90),
+            f"{rng.uniform(40, 140):.3f}",
+            rng.integers(1, 990),
+            rng.integers(2),
+            rng.choice(["4.100", "5", "6", ""]),
+            rng.choice(["x", ""]),
+            f"2020-{rng.integers(1, 13):02}-{rng.integers(1, 13):02}",
+        )
+        for row in range(300)
+    ]
+
+
+OTHERS = other_rows()
+
+
+@cache
+def analysis_of(kind, unit):
+    plan = parse_with_derived(
+        {"disclosure": "private", "epsilon": 50, "unit": unit, "columns": COLUMNS, "cohorts": {"all": {}}}
+    )
+    return Analysis(plan, QUERIES[kind](plan).model_copy(update={"cost": plan.limit}), SITES, version=2)
+
+
+def written(path, rows):
+    with path.open("w", newline="", encoding="utf-8") as file:
+        csv.writer(file).writerows([NAMES, *rows])
+    return path
+
+
+def selected(analysis, path):
+    return open_site(file_source(path), analysis.plan).select(analysis.query, 0, (), SITES[0]).frame
+
+
+def rounds(analysis, frame):
+    """The states of a run, each with its sums. The other site has the same rows."""
+    computation = PrivateComputation(private_procedure_for(analysis), np.random.default_rng(0).standard_normal)
+    state = computation.initial()
+    while computation.outcome(state) is None:
+        yield state, computation.pending(state)
+        state = computation.advance(state, sum(computation.contribute(state, frame) for _ in SITES))
+    assert hasattr(state, "result"), state
+
+
+def steps_in(words, sums):
+    """Each sum's integers, decoded from a message."""
+    sizes = [each.sum.size for each in sums]
+    low, middle, high = words[: 3 * sum(sizes)].astype(np.int64).reshape(3, -1)
+    assert not words[3 * sum(sizes) :].any()
+    return np.split(low + (middle << 21) + (high << 42), np.cumsum(sizes)[:-1])
+
+
+def is_within(steps, bound, step):
+    return sum(value * value for value in steps.tolist()) <= (Fraction(bound) / Fraction(step)) ** 2
+
+
+def sent(analysis, path, state):
+    """What the worker gives its daemon to publish, and to send in a round."""
+    table = Table(path=str(path), sha256=digest_of(path), choices=NO_CHOICES, read_as=(), owners=2)
+    worker, plan = Worker(), encode_plan(analysis.plan)
+    loaded, _ = worker.handle(Load(table=table, again=True).model_dump(), [plan])
+    request = Contribute(table=table, query="01", sites=SITES, site=SITES[0], own_cells=False)
+    reply, (words, record) = worker.handle(request.model_dump(), [plan, encode_recipe(analysis.query, 2), state, b""])
+    return (loaded.model_dump(exclude={"notes"}), reply, len(words), record), np.frombuffer(words, "<i4")
+
+
+@pytest.mark.parametrize("unit", [None, "id"])
+@pytest.mark.parametrize("kind", QUERIES)
+@settings(max_examples=8, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@given(first=unit_rows, second=unit_rows, at=st.integers(1, len(OTHERS)))
+@example(first=[ORDINARY], second=[("",) * 7], at=len(OTHERS))
+@example(first=[("1e308", "-1e308", "1e-320", *ORDINARY[3:])], second=[("0", "1e308", "1e308", *ORDINARY[3:])], at=1)
+@example(first=[ORDINARY] * 4, second=[("true", "1,5", "1.234", "2", "4.10", "✓", "13/01/2020")], at=150)
+def test_one_unit_moves_each_sum_by_at_most_its_norm(tmp_path, kind, unit, first, second, at):
+    analysis = analysis_of(kind, unit)
+    units = [[("999999", *row) for row in (rows if unit else rows[:1])] for rows in (first, second)]
+    files = [written(tmp_path / f"{n}.csv", [*OTHERS[:at], *rows, *OTHERS[at:]]) for n, rows in enumerate(units)]
+    frames = [selected(analysis, file) for file in files]
+    zeroed = selected(analysis, written(tmp_path / "zeroed.csv", OTHERS))
+    alone = selected(analysis, written(tmp_path / "alone.csv", units[1]))
+    silent = PrivateComputation(private_procedure_for(analysis), np.zeros)
+
+    squared_mu = Fraction()
+    for state, sums in rounds(analysis, frames[0]):
+        messages = [steps_in(silent.contribute(state, frame), sums) for frame in (*frames, zeroed, alone)]
+        for each, one, another, without, own in zip(sums, *messages, strict=True):
+            assert is_within(one - without, each.sum.norm, each.step)
+            assert is_within(another - without, each.sum.norm, each.step)
+            assert is_within(one - another, 2 * each.sum.norm, each.step)
+            assert (another - without == own).all(), "the other rows count as they did"
+            squared_mu += (Fraction(each.sum.norm) / Fraction(each.sd)) ** 2
+
+    assert squared_mu <= Fraction(analysis.query.cost, 1_000_000)
+    public, other = (sent(analysis, file, silent.encode(state))[0] for file in files)
+    assert public == other
+    assert public[0] == {"rows": 51 if unit else 301, "incomplete": (), "vetoes": {}, "problems": (), "levels": {}}
+
+
+@pytest.mark.parametrize("kind", QUERIES)
+def test_the_worker_adds_fresh_noise_of_the_declared_size(tmp_path, kind):
+    analysis, path = analysis_of(kind, None), written(tmp_path / "rows.csv", OTHERS)
+    frame, silent = selected(analysis, path), PrivateComputation(private_procedure_for(analysis), np.zeros)
+
+    for state, sums in rounds(analysis, frame):
+        first, second = (steps_in(sent(analysis, path, silent.encode(state))[1], sums) for _ in range(2))
+        for each, one, another, exact in zip(
+            sums, first, second, steps_in(silent.contribute(state, frame), sums), strict=True
+        ):
+            noise = np.concatenate([one - exact, another - exact]) * each.step / each.sd
+            assert (one != another).any()
+            assert np.abs(noise).max() < 8
+            assert abs(math.sqrt(np.mean(noise**2)) - 1) < 8 / math.sqrt(2 * noise.size)
+
+
+@pytest.mark.parametrize("unit", [None, "id"])
+@pytest.mark.parametrize("kind", QUERIES)
+def test_false_totals_cannot_raise_a_units_influence(tmp_path, kind, unit):
+    analysis, rng = analysis_of(kind, unit), np.random.default_rng(1)
+    extreme = [("x", "1e308", "1e308", "1e-300", *ORDINARY[3:]), ("x", *ORDINARY)]
+    frames = [selected(analysis, written(tmp_path / "rows.csv", [row])) for row in extreme]
+    computation = PrivateComputation(private_procedure_for(analysis), np.zeros)
+
+    for bound in (1, 2**4, 2**10, 2**27):
+        state, squared_mu = computation.initial(), 0.0
+        while computation.outcome(state) is None:
+            sums = computation.pending(state)
+            for frame in frames:
+                own = steps_in(computation.contribute(state, frame), sums)
+                assert all(is_within(one, each.sum.norm, each.step) for one, each in zip(own, sums, strict=True))
+            squared_mu += sum((each.sum.norm / each.sd) ** 2 for each in sums)
+            state = computation.advance(state, rng.integers(1 - bound, bound, computation.length))
+        assert squared_mu <= analysis.query.cost / 1e6
