@@ -136,7 +136,9 @@ METHODS: Final[Mapping[str, Method]] = {
     ),
     "stats.list": Method("A study's recent queries.", list[shapes.QuerySummary], {}, {"study": StudyId}),
     "stats.get": Method("The state of a query.", shapes.QuerySummary, _QUERY),
-    "stats.result": Method("The result of an earlier query.", shapes.StatsResult, _QUERY, {"wait_s": WaitS}),
+    "stats.result": Method(
+        "The result of an earlier query.", shapes.StatsResult, _QUERY, {"at": list[float], "wait_s": WaitS}
+    ),
     "stats.download": Method("A result as a file. HTML is verifiable.", bytes, {**_QUERY, "format": ResultFormat}),
     "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
     "stats.approve": Method("Approve a query of a kind that needs it.", shapes.Outcome, _QUERY, {"comment": Text}),
