@@ -445,9 +445,8 @@ class Studies:
         session, details = self._session, await self.get(study)
         if data and details.get("privacy"):
             raise InvalidArgument(
-                "a private study is charged to a data set's privacy budget, and a file has none. Add and register the "
-                "file (lepton data add, lepton data register), set its budget (lepton privacy budget), and approve "
-                "with --dataset NAME"
+                "a private study is charged to a data set's privacy budget, and a file has none. Add the file with "
+                "`lepton data add`, set its budget with `lepton privacy budget`, and approve with --dataset NAME"
             )
         choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())
         id_ = parse_digest(details["id"], "study")

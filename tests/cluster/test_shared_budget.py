@@ -23,6 +23,7 @@ analysts = ["lab"]
 expires = 2100-01-01
 disclosure = "private"
 epsilon = 4.0
+confirmed_public = true
 
 [columns.age]
 kind = "numeric"
