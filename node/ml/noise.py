@@ -4,7 +4,6 @@ import os
 
 import numpy as np
 from numpy.typing import NDArray
-from scipy.special import ndtri
 
 
 def standard_normal(count: int) -> NDArray[np.float64]:
@@ -17,6 +16,9 @@ def normal_from_bytes(random: bytes) -> NDArray[np.float64]:
 
     Small probabilities keep their full precision, so the possible values are as dense in the tails as near the centre.
     """
+    # Imported lazily: clients validate queries, and must start quickly.
+    from scipy.special import ndtri
+
     high, low = np.frombuffer(random, "<u8").reshape(-1, 2).T
     tail = ((high >> np.uint64(1)) + (low + 0.5) * 2.0**-64) * 2.0**-64
     return np.where(high & np.uint64(1), -1.0, 1.0) * np.asarray(ndtri(tail), np.float64)

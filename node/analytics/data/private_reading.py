@@ -165,7 +165,11 @@ class _Levels(_Reader):
 
     def convert(self, stored: Any) -> Values:
         encoded = _scalars(plain(stored)).dictionary_encode()
-        texts = [*cell_texts(encoded.dictionary), None]
+        distinct = encoded.dictionary
+        if pa.types.is_binary(distinct.type) or pa.types.is_fixed_size_binary(distinct.type):
+            # Arrow converts all to text or none.
+            distinct = pa.array([raw.decode(errors="replace") for raw in distinct.to_pylist()], pa.string())
+        texts = [*cell_texts(distinct), None]
         indices = encoded.indices.fill_null(len(texts) - 1).to_numpy()
         rows = np.bincount(indices, minlength=len(texts)).tolist()
         return np.array(list(map(self._code, texts, rows)), np.int16)[indices]

@@ -74,6 +74,9 @@ class Mechanism:
     def _clipped_sum(self, frame: Frame, unit: str | None) -> Integers:
         total = np.zeros(self.sum.size, np.int64)
         with np.errstate(all="ignore"):
+            if not (frame.rows if unit is None else frame.present(unit).any()):
+                # Otherwise a bug that fails for every row would reveal whether a filter matches anybody.
+                self._means(_placeholder(frame), np.ones(1, np.int64))
             for vectors in self._row_vectors(frame) if unit is None else self._person_vectors(frame, unit):
                 steps = _clip_to_grid(vectors, self.sum.norm, self.step)
                 if vectors.cells is None:
@@ -131,6 +134,10 @@ class Mechanism:
         sums = np.bincount(inverse, _finite(np.where(is_used, values, 0.0)).ravel())
         runs, cells = np.divmod(keys, size)
         return _Vectors(sums / rows[runs], np.bincount(runs), cells)
+
+
+def _placeholder(frame: Frame) -> Frame:
+    return Frame(1, dict.fromkeys(frame.numbers, np.zeros(1)), dict.fromkeys(frame.codes, np.zeros(1, np.int16)))
 
 
 def _finite(values: Floats) -> Floats:

@@ -320,6 +320,11 @@ class Plan(Strict):
             raise ValueError("a private study adds noise instead of hiding small cells: remove k and per_site_rules")
         if self.unit is not None and not is_identifier(self.columns.get(self.unit)):
             raise ValueError(f"unit: {self.unit!r} must be a column with `identifier = true`")
+        if self.unit is not None and self.columns[self.unit].missing:
+            raise ValueError(
+                f"columns.{self.unit}: the unit cannot have `missing` codes, because the published number of persons "
+                "would show whether a site has such an id. Each owner can approve with --missing instead"
+            )
         numeric = {name: own for name, own in self.columns.items() if isinstance(own, NumericColumn)}
         if unbounded := [name for name, own in numeric.items() if own.range is None and self.is_variable(name)]:
             raise ValueError(

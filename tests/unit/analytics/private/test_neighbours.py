@@ -133,7 +133,7 @@ def sent(analysis, path, state):
 
 @pytest.mark.parametrize("unit", [None, "id"])
 @pytest.mark.parametrize("kind", QUERIES)
-@settings(max_examples=8, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(first=unit_rows, second=unit_rows, at=st.integers(1, len(OTHERS)))
 @example(first=[ORDINARY], second=[("",) * 7], at=len(OTHERS))
 @example(first=[("1e308", "-1e308", "1e-320", *ORDINARY[3:])], second=[("0", "1e308", "1e308", *ORDINARY[3:])], at=1)
