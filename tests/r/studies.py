@@ -13,6 +13,7 @@ from node.app.folder.users import Users
 from node.documents.result_page import verify_page
 from node.edge.storage.genesis import read_genesis
 from node.local.processes import ProcessCluster
+from tests.members.test_private_clients import private_study
 from tests.tools.remote_user import token_of
 
 HERE = Path(__file__).parent
@@ -69,3 +70,10 @@ async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp
     await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, RESULTS=str(tmp_path), **tokens)
 
     assert verify_page(tmp_path / "fit.html", read_genesis(folder.genesis)).result["rows"] == 2982
+
+
+async def test_a_private_study_has_noise_in_every_method_and_no_hidden_cost(rscript, tmp_path):
+    async with private_study(tmp_path) as (cluster, _, url, _):
+        script = f"testthat::test_file('{HERE / 'private.R'}', 'check', stop_on_failure = TRUE)"
+        token = token_of(cluster["m1"], "ana", "admin")
+        await rscript("-e", script, LEPTON_REMOTE=url, LEPTON_TOKEN=token, RESULTS=str(tmp_path))

@@ -4,6 +4,15 @@ by_term <- function(fit, key) stats::setNames(field(fit$json$terms, key), field(
 
 is_linear <- function(fit) identical(fit$json$family, "gaussian")
 
+# A private fit's inference is asymptotic, even for a linear model.
+uses_t <- function(fit) is_linear(fit) && !is_private(fit)
+
+require_likelihood <- function(fit) {
+  if (is_private(fit)) {
+    fail("A private fit has no likelihood or deviance. summary(fit) has Wald tests.")
+  }
+}
+
 coef.lepton_model <- function(object, ...) object$coefficients
 
 formula.lepton_model <- function(x, ...) {
@@ -19,6 +28,7 @@ needs_rows <- function(object, ...) {
 
 vcov.lepton_model <- function(object, ...) {
   covariance <- object$json[["vcov"]]
+  if (is.null(covariance) && is_private(object)) fail("This fit has no estimates. print(fit) says why.")
   if (is.null(covariance)) {
     fail("This result has no covariance matrix. That needs a fit that converged, in a study with ",
          'disclosure = "exact". summary() and confint() work without it.')
@@ -28,7 +38,7 @@ vcov.lepton_model <- function(object, ...) {
 
 confint.lepton_model <- function(object, parm, level = 0.95, ...) {
   tails <- c(1 - level, 1 + level) / 2
-  quantiles <- stats::qt(tails, if (is_linear(object)) object$json$df_residual else Inf)
+  quantiles <- stats::qt(tails, if (uses_t(object)) object$json$df_residual else Inf)
   limits <- stats::coef(object) + outer(by_term(object, "std_error"), quantiles)
   colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")
   if (missing(parm)) limits else limits[parm, , drop = FALSE]
@@ -40,18 +50,23 @@ nobs.lepton_model <- function(object, ...) {
 }
 
 logLik.lepton_model <- function(object, ...) {
+  require_likelihood(object)
   value <- object$json$log_likelihood %or% NA_real_
   structure(value, df = object$json$rank + is_linear(object), nobs = stats::nobs(object), class = "logLik")
 }
 
-deviance.lepton_glm <- function(object, ...) object$json$deviance %or% NA_real_
+deviance.lepton_glm <- function(object, ...) {
+  require_likelihood(object)
+  object$json$deviance %or% NA_real_
+}
 
-df.residual.lepton_glm <- function(object, ...) object$json$df_residual
+# With Inf, packages that test coefficients use the normal distribution.
+df.residual.lepton_glm <- function(object, ...) if (is_private(object)) Inf else object$json$df_residual
 
 summary.lepton_model <- function(object, conf.int = 0.95, ...) {
   chkDots(...)
   table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
-  letter <- if (is_linear(object)) "t" else "z"
+  letter <- if (uses_t(object)) "t" else "z"
   names(table) <- c("Estimate", "Std. Error", paste(letter, "value"), sprintf("Pr(>|%s|)", letter))
   summary <- list(fit = object)
   if (inherits(object, "lepton_cox")) {
@@ -73,6 +88,10 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
     say("")
     print(labelled(x$conf.int), digits = digits)
   }
+  if (is_private(x$fit)) {
+    say("\nThe noise's share of each confidence interval:")
+    print(labelled(cbind(`noise share` = by_term(x$fit, "noise_share"))), digits = 2)
+  }
   for (table in Filter(function(table) !isTRUE(table$is_data), x$fit$report$tables[-1])) print_table(table, "")
   print_notes(x$fit)
   invisible(x)
@@ -81,7 +100,7 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
 term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
 
 tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
-  terms <- as_frame(x$json$terms, term_keys)
+  terms <- as_frame(x$json$terms, c(term_keys, if (is_private(x)) c(noise.share = "noise_share")))
   if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
   effects <- intersect(c("estimate", "conf.low", "conf.high"), names(terms))
   if (exponentiate) terms[effects] <- exp(terms[effects])
@@ -89,6 +108,10 @@ tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentia
 }
 
 glance.lepton_model <- function(x, ...) {
+  if (is_private(x)) {
+    budget <- as_frame(list(x$json$private), c("epsilon", "delta", spent = "share", remaining = "remaining_share"))
+    return(data.frame(nobs = stats::nobs(x), budget))
+  }
   own <- if (inherits(x, "lepton_cox")) {
     c(n = "rows", nevent = "events")
   } else {
@@ -125,6 +148,7 @@ drop1.lepton_model <- function(object, scope, ...) {
 
 anova.lepton_model <- function(object, ...) {
   fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
+  lapply(fits, require_likelihood)
   if (length(fits) < 2) fail("anova() compares nested fits. To test each term of one fit, use drop1(fit).")
   require_comparable(fits)
   value <- function(key) field(lapply(fits, `[[`, "json"), key)

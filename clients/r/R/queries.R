@@ -1,12 +1,18 @@
 # The queries. Each waits for its result.
 
 # `subset` is a quosure. `arguments` may be a function of the study's columns.
-ask <- function(study, kind, arguments, subset, cohort) {
+ask <- function(study, kind, arguments, subset, cohort, spending) {
+  force(spending)
   id <- study_id(study)
   delayedAssign("columns", c(names(plan_columns(study, id)), "site"))
   where <- conditions(rlang::quo_get_expr(subset), columns, rlang::quo_get_env(subset))
   if (is.function(arguments)) arguments <- arguments(columns)
-  send(study, kind, c(arguments, list(study = id, cohort = cohort, where = as_array(where))))
+  send(study, kind, c(arguments, spending, list(study = id, cohort = cohort, where = as_array(where))))
+}
+
+spending <- function(spend, dry_run, again) {
+  if (!is.null(spend) && !is_string(spend)) fail('Write spend as a percentage of the budget, in quotes: spend = "30%".')
+  list(spend = spend, dry_run = flag(dry_run), again = flag(again))
 }
 
 send <- function(study, kind, arguments) {
@@ -17,6 +23,10 @@ send <- function(study, kind, arguments) {
 
 # The same query with further options, unless the result already has them.
 ask_again <- function(x, ...) {
+  if (is_private(x)) {
+    fail("In a private study, that would pay for another query. Wald tests and contrasts follow from coef(fit) and ",
+         "vcov(fit) for free.")
+  }
   if (is.null(x$request)) fail("This result from fed_result() lacks that. Ask the query again.")
   changes <- list(...)
   if (identical(x$request$arguments[names(changes)], changes)) return(x)
@@ -53,37 +63,43 @@ one_column <- function(expression) {
   names
 }
 
-fed_count <- function(study, subset = NULL, cohort = NULL) {
-  ask(study, "count", list(), enquo0(subset), cohort)
+fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
+  ask(study, "count", list(), enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
-fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL) {
+fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
+                       spend = NULL, dry_run = FALSE, again = FALSE) {
   arguments <- c(described(variables, by), tests = flag(tests))
-  ask(study, "table1", arguments, enquo0(subset), cohort)
+  ask(study, "table1", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
-fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL) {
-  ask(study, "crosstab", list(row = row, column = column), enquo0(subset), cohort)
+fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL,
+                         spend = NULL, dry_run = FALSE, again = FALSE) {
+  ask(study, "crosstab", list(row = row, column = column), enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
-fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL) {
-  ask(study, "histogram", list(column = column, by = by), enquo0(subset), cohort)
+fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL,
+                          spend = NULL, dry_run = FALSE, again = FALSE) {
+  ask(study, "histogram", list(column = column, by = by), enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
-fed_cor <- function(study, variables, subset = NULL, cohort = NULL) {
-  ask(study, "correlation", described(variables, NULL), enquo0(subset), cohort)
+fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
+  ask(study, "correlation", described(variables, NULL), enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
-                    ref = NULL, meta_analysis = FALSE, cohort = NULL) {
+                    ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, family = family_name(family))
-  with_call(ask(study, "glm", arguments, enquo0(subset), cohort), match.call(), quote(lepton::fed_glm))
+  fit <- ask(study, "glm", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  with_call(fit, match.call(), quote(lepton::fed_glm))
 }
 
 fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
-                      ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL) {
+                      ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
+                      spend = NULL, dry_run = FALSE, again = FALSE) {
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, ties = match.arg(ties))
-  with_call(ask(study, "cox", arguments, enquo0(subset), cohort), match.call(), quote(lepton::fed_coxph))
+  fit <- ask(study, "cox", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  with_call(fit, match.call(), quote(lepton::fed_coxph))
 }
 
 # For `update`. The call holds the study itself, since its expression may have a token.
@@ -125,7 +141,8 @@ family_name <- function(family) {
   family
 }
 
-fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL) {
+fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
+                        spend = NULL, dry_run = FALSE, again = FALSE) {
   outcome <- if (inherits(formula, "formula") && length(formula) == 3) with_constants(formula[[2]], all.vars(formula), NULL)
   if (!is_call(outcome, "Surv") || length(outcome) != 3 || !all(names(outcome) %in% c("", "time", "event"))) {
     fail("Write the formula as Surv(time, event) ~ group, or ~ 1. Curves take no start time.")
@@ -138,7 +155,7 @@ fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor
     by = if (!identical(formula[[3]], 1)) one_column(formula[[3]]), competing = flag(competing),
     censor_level = if (!is.null(censor_level)) as.character(censor_level)
   )
-  ask(study, "km", arguments, enquo0(subset), cohort)
+  ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))

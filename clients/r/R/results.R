@@ -2,13 +2,17 @@
 
 new_result <- function(study, reply, request = NULL) {
   report <- reply$report
-  kind <- report$json$kind
+  kind <- if (isTRUE(report$json$dry_run)) "dry_run" else report$json$kind
   class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox")) "lepton_model", "lepton_result")
   for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))
   result <- list(id = reply$id, json = report$json, report = report[names(report) != "json"])
   if ("lepton_model" %in% class) result$coefficients <- by_term(result, "estimate")
   structure(c(result, list(study = study, request = request)), class = class)
 }
+
+is_private <- function(x) !is.null(x$json[["private"]])
+
+needs_query <- function(...) fail("A dry run has no result. Repeat the call without dry_run = TRUE.")
 
 say <- function(...) cat(printable(paste0(...)), "\n", sep = "")
 
@@ -43,13 +47,14 @@ as.data.frame.lepton_result <- function(x, row.names = NULL, optional = FALSE, t
 
 tidy.lepton_result <- function(x, ...) as.data.frame(x, ...)
 
-nobs.lepton_result <- function(object, ...) object$json$rows
+nobs.lepton_result <- function(object, ...) object$json[["rows"]] %or% NA_integer_
 
 as.matrix.lepton_correlation <- function(x, ...) as_matrix(x$json$matrix, unlist(x$json$variables))
 
 save_result <- function(x, file) {
   formats <- c("html", "xlsx", "csv", "svg", "txt", "json")
   if (!inherits(x, "lepton_result")) fail("x must be the result of a query, such as fed_glm().")
+  if (inherits(x, "lepton_dry_run")) needs_query()
   format <- tolower(tools::file_ext(file))
   if (!format %in% formats) fail("The file's name must end in .", paste(formats, collapse = ", ."), ".")
   if (!dir.exists(dirname(file))) fail("There is no folder ", dirname(file), ".")

@@ -17,7 +17,8 @@ print.lepton_study <- function(x, ...) {
 
 studies <- function(study) {
   listed <- call_api(login_of(study), "studies.list")
-  as_frame(listed, c("id", "name", "state", "used", "quota", "purpose"))
+  listed <- lapply(listed, function(each) c(each, remaining = each$privacy$remaining_share))
+  as_frame(listed, c("id", "name", "state", "used", "quota", "purpose", "remaining"))
 }
 
 columns <- function(study) {

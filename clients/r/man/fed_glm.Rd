@@ -10,18 +10,21 @@
 }
 \usage{
 fed_glm(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL,
-        robust = FALSE, ref = NULL, meta_analysis = FALSE, cohort = NULL)
+        robust = FALSE, ref = NULL, meta_analysis = FALSE, cohort = NULL,
+        spend = NULL, dry_run = FALSE, again = FALSE)
 fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
-          ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL)
+          ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
+          spend = NULL, dry_run = FALSE, again = FALSE)
 fed_contrast(fit, contrasts, exponentiate = FALSE)
 fed_zph(fit)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
+  \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. Knots, breaks, labels and single
     values may be your variables. \code{ns} needs \code{knots}, and has the \code{Boundary.knots} of the plan by default.
     \code{cluster(id)} marks repeated rows within a site.}

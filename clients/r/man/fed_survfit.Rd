@@ -5,22 +5,24 @@
 \title{Survival Curves and Cumulative Incidence}
 \description{Estimate Kaplan-Meier curves with the log-rank test, or cumulative incidences with competing risks.}
 \usage{
-fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL)
+fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
+            spend = NULL, dry_run = FALSE, again = FALSE)
 \method{summary}{lepton_km}(object, times = NULL, \dots)
 \method{plot}{lepton_km}(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL,
      xlab = NULL, ylab = NULL, ylim = 0:1, \dots)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
+  \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.}
   \item{competing}{Whether each level of the event column is a cause, except the one that means censored.}
   \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
   \item{object, x}{The result of \code{fed_survfit}.}
-  \item{times}{The times at which to state the curves. This asks another query.}
+  \item{times}{The times at which to state the curves. Except in a private study, this asks another query.}
   \item{conf.int}{Whether to draw the confidence limits.}
   \item{xscale}{The divisor of the times, such as 365.25.}
   \item{fun}{\code{"event"} draws one minus the survival.}

@@ -12,19 +12,25 @@
   Pearson's correlations of the complete rows. \code{fed_validate} scores a model that the members trained together.
 }
 \usage{
-fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL)
-fed_count(study, subset = NULL, cohort = NULL)
-fed_crosstab(study, row, column, subset = NULL, cohort = NULL)
-fed_histogram(study, column, by = NULL, subset = NULL, cohort = NULL)
-fed_cor(study, variables, subset = NULL, cohort = NULL)
+fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
+           spend = NULL, dry_run = FALSE, again = FALSE)
+fed_count(study, subset = NULL, cohort = NULL,
+          spend = NULL, dry_run = FALSE, again = FALSE)
+fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
+             spend = NULL, dry_run = FALSE, again = FALSE)
+fed_histogram(study, column, by = NULL, subset = NULL, cohort = NULL,
+              spend = NULL, dry_run = FALSE, again = FALSE)
+fed_cor(study, variables, subset = NULL, cohort = NULL,
+        spend = NULL, dry_run = FALSE, again = FALSE)
 fed_validate(study, job)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
+  \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{variables}{Names of columns, or a formula such as \code{~ age + sex}. For \code{fed_table1}, the default is all
     columns, and \code{~ age + sex | arm} also sets \code{by}.}
   \item{by}{The name of the column with the groups, or \code{"site"}.}
