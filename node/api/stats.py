@@ -34,6 +34,7 @@ from node.api.study_text import query_text
 from node.app.jobs.queries import ask
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
+from node.ml.accounting import epsilon_of
 from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
 from node.operator.actor import ACTOR, caller
 
@@ -116,7 +117,9 @@ class Stats(Queries):
         """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
         summary = await self.get(query)
         if summary["decision"]:
-            notes = (f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"])
+            notes: tuple[str, ...] = (f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"])
+            if summary.get("cost"):
+                notes += (f"It is charged ε = {epsilon_of(summary['cost']):.3g} at δ = 1e-05. Refusing refunds that.",)
             self._session.confirm(Question(notes=notes, words=f"Answer query {short(summary['id'])} with your data?"))
         with commenting(comment):
             return accepted(await self._session.client.approve_query(bytes.fromhex(summary["id"])))

@@ -93,8 +93,8 @@ def test_a_study_and_a_job_share_a_budget_across_a_restart_and_a_restore(net, to
     left = net.json(ANALYST, "study", "show")["privacy"]["remaining"]
 
     assert 0 < left == LIMIT - total - LIMIT // 4 < JOB_COST
-    assert all(abs(each["count"] - 400) < 7 * each["noise_sd"] for each in (first, second))
-    assert net.stats("count", "--spend", "40%")["count"] == first["count"]
+    assert all(abs(each["rows"] - 400) < 7 * each["std_error"] for each in (first, second))
+    assert net.stats("count", "--spend", "40%")["rows"] == first["rows"]
     assert "overdraw" in tools.refused("--dir", east, "job", "approve", late, "--dataset", "rows", "--yes")
     assert "remain" in tools.refused("--dir", site.folder(ANALYST), "stats", "count", "--spend", "10%")
     # The ledger refuses them too if a client doesn't.

@@ -14,13 +14,16 @@ from node.api import InvalidArgument
 from node.api.study_text import PRIVATE_LIMITS, RISKS
 from node.base.ports import LinkError
 from node.cli.main import lepton
+from node.documents.auditfile import readable_audit
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import input_name
 from node.engine.training.requests import LeavesRequest
+from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.studies import PrivacyLimit
 from node.ml.accounting import cost_of
 from node.operator import OperatorRefusal, StudyOptions
+from tests.members.test_opt_out import owner
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows, client
@@ -218,6 +221,32 @@ async def test_an_owner_may_be_left_out_and_the_amendment_keeps_what_was_spent(t
         study = await m1.studies.get(amended)
         assert (study["state"], study["privacy"]["spent"], study["privacy"]["units"]) == ("active", COUNT.cost, ROWS)
         assert study["privacy"]["remaining"] == LIMIT - COUNT.cost
+
+
+async def test_an_exclusion_changes_neither_the_published_count_nor_the_account(tmp_path):
+    questions = []
+    async with study_cluster(1) as net, owner(net.cluster["m1"], confirm=questions.append) as m1:
+        await start(net, tmp_path)
+        await net.run(COUNT)
+        await m1.data.exclude("registry", column="id", ids=[f"m1-{person}" for person in range(50)])
+        assert (await net.ended(await net.ask(COUNT, repeats=1)))["refunded"]
+
+        await m1.studies.approve(net.id.hex())
+        result = (await net.result(await net.ask(COUNT, repeats=2)))["result"]
+        await net.propose(PLAN, HONEST, amends=net.id, kinds=())
+        await m1.studies.approve(net.id.hex())
+        await m1.stats.approve((query := await net.ask(COUNT)).hex())
+        await net.result(query)
+
+        study = await m1.studies.get(net.id.hex())
+        assert abs(result["count"] - ROWS / 2) < 7 * result["noise_sd"]
+        assert (study["privacy"]["units"], study["privacy"]["spent"]) == (ROWS, 3 * COUNT.cost)
+        assert "It is charged ε = 1.1 " in questions[-1].notes[-1]
+        (audit,) = m1.ledger.audit(data="registry")
+        asks = [row for row in audit_rows(audit) if row.call == "studies.ask-private"]
+        assert [("charged" in row.events, ": count, for ε = 1.1007" in row.words) for row in asks] == [(True, True)] * 4
+        (use,) = readable_audit(audit)["access"]
+        assert (use["operation"], use["trained"]) == ("statistics", [])
 
 
 async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_persons(tmp_path):

@@ -102,7 +102,7 @@ def rows(audit: Audit) -> list[Row]:
             row = _row(block.certified.header, entry)
             for settlement in settlements(audit.subject, entry.receipt):
                 row = _with_settlement(row, settlement)
-            if row.call == "studies.ask":
+            if row.call == "studies.ask" or (row.call == "studies.ask-private" and row.accepted):
                 queries.add(row.transaction)
             elif row.job in queries:
                 row = replace(row, operation=_STATISTICS)
@@ -180,6 +180,8 @@ def _with_study(row: Row, payload: Any) -> Row:
     """Name the study that a call concerns, and the query that it asks."""
     study = getattr(payload, "study", row.transaction)
     words = ": ".join(filter(None, (f"study {study.hex()[:12]}", getattr(payload, "name", row.words))))
+    if isinstance(payload, studies.AskPrivate) and row.accepted:
+        words += f", for ε = {epsilon_of(payload.cost):g} at δ = {DEFAULT_DELTA:g}"
     job = row.transaction if isinstance(payload, studies.Ask) else b""
     return replace(row, operation=_STATISTICS, job=job, words=words)
 
