@@ -16,7 +16,7 @@ BINS_MAX: Final = 84
 """The most bins between the edges that this module chooses."""
 OCTAVES: Final = 24
 _EVEN_BINS: Final = (8, 64)
-_SIGNAL_PER_BIN: Final = 4
+_SIGNAL_PER_BIN: Final = 8
 """An even bin should hold this many standard deviations of the noise."""
 _NEAR_ZERO: Final = np.ldexp(1.0, [-4, -6, -8, -10, -13, -16, -20])
 _OUTSIDE: Final = np.ldexp(1.0, [-3, -2, -1, 0, 1, 2, 3, 4])
@@ -44,7 +44,9 @@ class Bulk:
         bins, margin = _even_bins(signal), (self.upper - self.lower) / 3
         first, last = max(self.lower - margin, self.low), min(self.upper + margin, self.high)
         outside = (last - first) * (_OUTSIDE if bins >= 3 * _EVEN_BINS[0] else _OUTSIDE[1::2])
-        return _within(self.low, self.high, _even(first, last, bins), first - outside, last + outside)
+        # Values often pile up at the range's ends, such as costs of 0, so those get bins of their own.
+        ends = np.array([self.low, self.high]) + np.array([1, -1]) * math.ldexp(self.high - self.low, -40)
+        return _within(self.low, self.high, _even(first, last, bins), first - outside, last + outside, ends)
 
     def octaves(self) -> Floats:
         """Distances from the centre that double, from the bulk's edge to beyond the range."""

@@ -22,6 +22,7 @@ from tests.tools.bench.peers import PEERS_METRICS, measure_peers
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
 from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
 from tests.tools.bench.privacy_units import UNIT_METRICS, measure_units
+from tests.tools.bench.private_statistics import measure_private, private_metrics
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import measure_scenarios
@@ -77,8 +78,9 @@ class Benchmark:
 
 
 def part_names() -> tuple[str, ...]:
-    """What may be asked for: a part, or the first word of several."""
-    return tuple(dict.fromkeys(name for part in PARTS for name in (part.partition("-")[0], part)))
+    """What may be asked for: a part, or the first words of several."""
+    names = (name for part in PARTS for name in (part.partition("-")[0], part.rpartition("-")[0] or part, part))
+    return tuple(dict.fromkeys(names))
 
 
 def chosen_parts(name: str | None) -> list[str]:
@@ -103,6 +105,12 @@ def _privacy(scenario: str, metrics: tuple[str, ...] = METRICS) -> Benchmark:
         lambda place: measure_privacy(place.root, scenario, metrics),
         seconds_max=900,
         on_request=True,
+    )
+
+
+def _private_statistics(rows: int) -> Benchmark:
+    return Benchmark(
+        private_metrics(rows), lambda place: asyncio.to_thread(measure_private, rows), 1_800, on_request=True
     )
 
 
@@ -226,6 +234,8 @@ PARTS: Mapping[str, Benchmark] = {
     "jobcheck": Benchmark(
         ("job_check_mb",), lambda place: measure_job_check(place.root), seconds_max=900, on_request=True
     ),
+    "private-statistics-1000": _private_statistics(1_000),
+    "private-statistics-50000": _private_statistics(50_000),
     "wan-delays": Benchmark(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
     "wan-model": Benchmark(
         ("big_model_over_minimum",), lambda place: measure_big_model(place.root), seconds_max=600, on_request=True

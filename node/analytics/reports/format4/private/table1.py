@@ -26,6 +26,7 @@ from node.analytics.reports.format4.private.summaries import (
 
 SMD_NOISE_MAX: Final = 0.05
 """Noise inflates an SMD. More than this would blur the usual threshold of 0.1."""
+_HEADINGS: Final = {"sd": "SD", "median": "median", "q1": "Q1", "q3": "Q3"}
 
 Row = tuple[Cell, ...]
 
@@ -132,32 +133,26 @@ def _rows(variable: _Variable, analysis: Analysis) -> Iterator[Row]:
         return (text_cell(heading), *cells, share_cell(max(shares)) if shares else BLANK, *last)
 
     if variable.is_numeric:
-        means, medians = statistics["mean"], statistics["median"]
+        means = statistics["mean"]
         digits = min((decimals_for(4 * each.std_error) for each in means[:1] if each.std_error), default=2)
-        yield row(f"{label}, mean (95% CI)", [_mean_cell(each, digits) for each in means], means, (smd, p))
-        yield row("  SD", [each.cells(digits)[0] for each in statistics["sd"]])
-        quartiles = zip(*(statistics[key] for key in QUANTILES), strict=True)
-        yield row("  median [Q1, Q3]", [_median_cell(each, digits) for each in quartiles], medians)
+        yield row(f"{label}, mean (95% CI)", [_interval_cell(each, digits) for each in means], means, (smd, p))
+        for key, heading in _HEADINGS.items():
+            yield row(f"  {heading}", [_interval_cell(each, digits) for each in statistics[key]], statistics[key])
     else:
         yield row(f"{label}, % (95% CI)", [BLANK] * len(variable.parts), (), (smd, p))
         for level, own in statistics.items():
             yield row(f"  {level}", [each.percent_cell() for each in own], own)
     missing = [(float(part.counts[-1]), math.sqrt(part.noise[-1, -1])) for part in variable.parts]
-    if any(estimates.is_visible(count, 0.75 * sd) for count, sd in missing):
+    if any(estimates.is_visible(count, 0.9 * sd) for count, sd in missing):
         yield row("  missing", [noisy_count_cell(*each) for each in missing])
 
 
-def _mean_cell(mean: Estimate, digits: int) -> Cell:
-    texts = (fixed(each, digits) for each in (mean.value, mean.ci_low, mean.ci_high))
-    return TOO_NOISY if mean.value is None else Cell(mean.value, "{} ({} to {})".format(*texts))
-
-
-def _median_cell(quartiles: Sequence[Estimate], digits: int) -> Cell:
-    median, first, third = (each.value for each in quartiles)
-    if first is not None and third is not None and third > first:
-        digits = min(digits, decimals_for(third - first) + 1)
-    texts = ("?" if each is None else fixed(each, digits) for each in (median, first, third))
-    return TOO_NOISY if median is None else Cell(median, "{} [{}, {}]".format(*texts))
+def _interval_cell(estimate: Estimate, digits_max: int) -> Cell:
+    value, low, high = estimate.value, estimate.ci_low, estimate.ci_high
+    if value is None or low is None or high is None:
+        return TOO_NOISY
+    digits = decimals_for(high - low, digits_max)
+    return Cell(value, "{} ({} to {})".format(*(fixed(each, digits) for each in (value, low, high))))
 
 
 def _estimate_table(variables: Sequence[_Variable], labels: Sequence[str]) -> Table:
@@ -198,7 +193,7 @@ def _facts(variables: Sequence[_Variable], table: Table, analysis: Analysis) -> 
         windows = "; ".join(f"{each['name']} to {_window_text(each)}" for each in numeric)
         hidden = whole(math.ceil(stable(4 * numeric[0]["clipped_sd"])))
         yield "Clipping", f"{windows}. Up to about {hidden:,} values beyond a limit could go unnoticed, and bias a mean"
-        yield "Quantiles", "from a noisy histogram. Their intervals, and those of the SDs, are in JSON, CSV and Excel"
+        yield "Quantiles", "from a noisy histogram, with intervals widened to its bins. An SD's interval has only noise"
     if "SMD" in table.header:
         yield "SMD definition", "standardized mean difference, averaged over pairs of groups"
     if table.header[-1] == "p":
@@ -212,7 +207,7 @@ def _window_text(variable: Result) -> str:
 
 def _warnings(variables: Sequence[_Variable], table: Table) -> Iterator[str]:
     yield from noise_warnings(each.noise_share for variable in variables for each in variable.main)
-    if any(cell == TOO_NOISY or "?" in cell.text for row in table.rows for cell in row[1:]):
+    if any(cell == TOO_NOISY for row in table.rows for cell in row[1:]):
         yield estimates.TOO_NOISY_NOTE
     for variable in (each.parts[0].variable for each in variables if each.is_numeric):
         limits = (variable["edges"][0], variable["edges"][-1])
@@ -223,7 +218,7 @@ def _warnings(variables: Sequence[_Variable], table: Table) -> Iterator[str]:
                     "That is the end of its range, so the mean is of the clipped values. To widen the range, run "
                     "`lepton study amend --range`."
                     if edge == limit
-                    else "The means' intervals allow for the bias, but SDs and tests don't. A larger --spend clips less."
+                    else "The means' intervals allow for it, but SDs and tests don't. A larger --spend clips less."
                 )
                 yield f"About {whole(count):,} values of {variable['name']} are {side} {number(edge)}. {effect}"
     if table.header[-1] == "p" and (
