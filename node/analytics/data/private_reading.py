@@ -143,7 +143,7 @@ class _Ids(_Reader):
             except ValueError:
                 if not is_marker(str(value)):
                     self._count_unfit(str(value), int(rows))
-        return numbers[indices]
+        return np.asarray(numbers[indices])
 
     @property
     def remedy(self) -> str:
@@ -172,7 +172,7 @@ class _Levels(_Reader):
         texts = [*cell_texts(distinct), None]
         indices = encoded.indices.fill_null(len(texts) - 1).to_numpy()
         rows = np.bincount(indices, minlength=len(texts)).tolist()
-        return np.array(list(map(self._code, texts, rows)), np.int16)[indices]
+        return np.asarray(np.array(list(map(self._code, texts, rows)), np.int16)[indices])
 
     def _code(self, text: str | None, rows: int) -> int:
         levels, text = self._column.levels, text or ""
