@@ -43,8 +43,7 @@ _BINS: Final = 32
 _HEADROOM: Final = 32.0
 """A histogram of the scores reaches this far above the current norm."""
 _SEARCH_MARGIN: Final = 0.7
-_TAIL_MARGIN: Final = 1.5
-"""The final norm, relative to the longest scores that the histogram shows. Rarer, longer ones hide in its noise."""
+"""A search round's norm, relative to the longest scores that the last histogram shows."""
 _EIGENVALUE_MIN: Final = 1e-3
 """Limits how far one round stretches a direction of the basis."""
 _STEP_TRUST_MIN: Final = 0.3
@@ -81,7 +80,10 @@ class Model:
 
 @dataclass(frozen=True, slots=True)
 class Norms:
-    """The bounds on a row. They grow as the noise shrinks, so that fewer rows are downweighted."""
+    """The bounds on a row. They grow as the noise shrinks, so that fewer rows are downweighted.
+
+    The constants that balance the two are from simulations.
+    """
 
     length: float
     """For w |z|."""
@@ -90,7 +92,7 @@ class Norms:
 
     @staticmethod
     def choose(model: Model, units: float, event_rate: float, noise: float) -> "Norms":
-        """`noise` is the standard deviation of a sum of norm 1 at the whole cost. The constants are from simulations."""
+        """`noise` is the standard deviation of a sum of norm 1 at the whole cost."""
         size, variance = model.size, event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE
         score = math.sqrt(units * variance / size) / noise
         information = units / (noise * size * math.sqrt(size))
@@ -221,7 +223,8 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
             point = _with_norm(point, *lengths, _SEARCH_MARGIN)
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
-        point = _with_norm(point, last, _TAIL_MARGIN)
+        # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
+        point = _with_norm(point, last, min(1.4 + 30 * last.sd / units, 3))
     return (yield from _average(point, moves, units))
 
 
@@ -288,7 +291,7 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
         informations = informations + _matrix(total.values, size)
         sd = total.sd / math.sqrt(done)
         information = decompose(informations / done)
-        floor = _floor(information, sd)
+        floor = _floor(information, sd, units * point.variance)
         inverse = information.matrix(1 / np.maximum(information.values, floor))
         step = apply(inverse, scores / done)
         taken = step if done == FINAL_ROUNDS else _limited(step, point, moves)
@@ -299,7 +302,9 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
     # The noise in the information matrix acts on the step.
     noise = np.eye(size) * (score.sd * score.sd / FINAL_ROUNDS + sd * sd * dot(step, step) / 2)
     noise += np.multiply.outer(step, step) * (sd * sd / 2)
-    weak = information.matrix((information.values < floor) / floor)
+    # If noise swamps a typical direction, those that seem to stand out do so by chance.
+    is_weak = (information.values < floor) | (floor > units * point.variance)
+    weak = information.matrix(is_weak / np.maximum(information.values, floor))
     return Fit(
         point,
         _sandwich(inverse, middle),
@@ -312,11 +317,12 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
     )
 
 
-def _floor(information: Spectrum, sd: float) -> float:
-    """The eigenvalue that noise alone rarely exceeds, given how many directions could be without information."""
+def _floor(information: Spectrum, sd: float, typical: float) -> float:
+    """The eigenvalue that noise alone rarely exceeds, or almost never if a `typical` one is far above that."""
     values = information.values
     weak = np.count_nonzero(values < sd * 3)
-    return sd * (0.6 + math.sqrt(2 * max(weak, 1)))
+    edge = sd * math.sqrt(2 * max(weak, 1))
+    return max(edge + 0.6 * sd, min(edge + 3 * sd, typical / 5))
 
 
 def _sandwich(bread: Array, meat: Array) -> Array:

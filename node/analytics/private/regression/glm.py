@@ -18,7 +18,7 @@ from node.analytics.private.regression.fit import (
     fit,
 )
 from node.analytics.private.regression.scaling import Scaling, is_binary, standardize
-from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize
+from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize, row_sums
 from node.analytics.queries.regression.contrasts import parse_contrast
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.fitted import finite
@@ -36,7 +36,7 @@ _SWAMPED_FROM: Final = 0.5
 _DRIFT_MAX: Final = 4.0
 """The last round may move an estimate by this many standard deviations of its noise."""
 _EVENT_RATE: Final = 0.25
-_RESIDUAL_NORM: Final = 4.0
+_RESIDUAL_NORM: Final = 3.7
 _INFORMATION_EFFECT: Final = 8.0
 """This and `_RESIDUAL_NORM` match the forecast to simulations."""
 
@@ -52,7 +52,8 @@ class PrivateGlm(PrivateProcedure):
         if SITE in query.references and query.references[SITE] not in analysis.sites:
             sites = ", ".join(analysis.sites)
             raise AnalyticsError(f"There is no site {query.references[SITE]}. Choose from: {sites}.")
-        self._query, self._design, self._scaling = query, Design(analysis, query), Scaling(analysis, query)
+        self._query, self._design = query, Design(analysis, query)
+        self._scaling = Scaling(analysis, query, self._clip)
         for variable, levels in self._design.levels.items():
             if len(levels) < 2:
                 raise AnalyticsError(f"{variable.column} has only one level. Remove it from the model.")
@@ -78,7 +79,8 @@ class PrivateGlm(PrivateProcedure):
         norms = Norms.choose(model, summary.units, rate, self.noise_sd(1, 1))
         basis, jumps = standardize(self.analysis, self._query, summary, math.sqrt(JUMP_SQUARED_MAX * norms.leverage))
         found = yield from fit(model, summary, norms, basis, jumps)
-        return self._describe(found, np.where(jumps > 0, jumps, 1) / np.diag(basis)) | {
+        deviations = 1 / np.sqrt(row_sums(np.square(found.point.basis)))
+        return self._describe(found, np.where(jumps > 0, jumps / np.diag(basis), deviations)) | {
             "units": summary.units,
             "mean_weight": finite(found.mean_weight),
             "is_outcome_rare": model.is_event and min(rate, 1 - rate) * summary.units < 3 * summary.count_sd,
@@ -109,17 +111,20 @@ class PrivateGlm(PrivateProcedure):
             return len(self._design.levels[variable])
         return 2 if len(declared_levels(self.analysis.plan, variable.column)) == 2 else 0
 
+    def _clip(self, frame: Frame) -> Frame:
+        """An expression needs no range, because the weights bound each row's influence."""
+        names = [name for name in self._query.columns if name in frame.numbers and self.analysis.numeric(name).range]
+        return replace(frame, numbers={**frame.numbers, **{name: self.clipped(frame, name) for name in names}})
+
     def _read(self, frame: Frame) -> tuple[Array, Array]:
-        query, plan = self._query, self.analysis.plan
-        bounded = [name for name in query.columns if name in frame.numbers and self.analysis.numeric(name).range]
-        frame = replace(frame, numbers={**frame.numbers, **{name: self.clipped(frame, name) for name in bounded}})
+        query, plan, frame = self._query, self.analysis.plan, self._clip(frame)
         design = self._design.matrix(frame, slice(0, frame.rows))
         if self._model.is_event:
             return design, (frame.codes[query.outcome] == event_code(plan, query)).astype(np.float64)
         return design, base_values(self.analysis, query.response, frame)
 
     def _describe(self, found: Fit, spans: Array) -> Result:
-        """`spans` has each column's standard deviation, or the distance between its two values."""
+        """`spans` has each column's standard deviation given the others, or the distance between its two values."""
         basis, columns = found.point.basis, self._design.columns
         terms = [
             {"name": column.name, "term": column.term} | _estimate(found, row)
@@ -136,7 +141,7 @@ class PrivateGlm(PrivateProcedure):
             "possibly_infinite": [
                 column.name
                 for column, term, step, span in zip(columns, terms, apply(basis, found.step), spans, strict=True)
-                if self._model.is_logistic and column.parts and _may_be_infinite(term, step, span)
+                if self._model.is_logistic and column.parts and _may_be_infinite(term, step, span, found.mean_weight)
             ],
         }
         if self._query.anova:
@@ -166,12 +171,15 @@ def _estimate(found: Fit, direction: Array) -> Result:
     return {"estimate": value, "std_error": math.sqrt(variance), "noise_std_error": math.sqrt(noise), "problem": None}
 
 
-def _may_be_infinite(term: Result, step: float, span: float) -> bool:
-    """Whether a significant effect may be separation. In a group without events, every Newton step is 1 in log odds."""
+def _may_be_infinite(term: Result, step: float, span: float, mean_weight: float) -> bool:
+    """Whether a significant effect may be separation.
+
+    In a group without events, every Newton step is 1 in log odds. If all rows are separated, most lose their weight.
+    """
     estimate = term["estimate"]
     if estimate is None or abs(estimate) < 2 * term["std_error"]:
         return False
-    return bool((step * math.copysign(1, estimate) + 2 * term["noise_std_error"]) * span >= 1)
+    return mean_weight < 0.5 or bool((step * math.copysign(1, estimate) + 2 * term["noise_std_error"]) * span >= 1)
 
 
 def _wald(estimates: Array, covariance: Array) -> float | None:

@@ -25,6 +25,8 @@ CENTRE_SHARE: Final = 0.06
 SCALE_SHARE: Final = 0.05
 _EVEN_BINS: Final = 12
 _OCTAVES: Final = 24
+_REACH: Final = 2.0**12
+"""How far the second histogram reaches above a variable's typical size."""
 _SIGNIFICANT: Final = 3.5
 """A bin counts only if it exceeds this many standard deviations of its noise."""
 _RMS_OF_OCTAVE: Final = 0.72
@@ -61,8 +63,9 @@ class Summary:
 class Scaling:
     """A histogram for each distinct variable: over its levels, or over a grid."""
 
-    def __init__(self, analysis: Analysis, query: Glm) -> None:
-        self._analysis, self._query = analysis, query
+    def __init__(self, analysis: Analysis, query: Glm, clip: Callable[[Frame], Frame]) -> None:
+        """`clip` limits a frame's numbers to their ranges."""
+        self._analysis, self._query, self._clip = analysis, query, clip
         self._variables = list(
             dict.fromkeys(_base(each) for each in (query.response, *query.variables) if not each.knots)
         )
@@ -85,13 +88,15 @@ class Scaling:
     def steps(self) -> Steps[Summary]:
         """Finds each variable's centre, and then the distances from it."""
         sizes = [1, *self._sizes]
-        (total,) = yield (_histograms(sizes, CENTRE_SHARE, self._bins),)
+        (total,) = yield (_histograms(sizes, CENTRE_SHARE, lambda frame: self._bins(self._clip(frame))),)
         rows, *tables = _split(total, sizes)
         units, found = max(float(rows.values[0]), 1.0), dict(zip(self._variables, tables, strict=True))
         numbers = {each: _centre(edges, found[each]) for each, edges in self._edges.items()}
         if numbers:
             sizes = [_OCTAVES] * len(numbers)
-            (total,) = yield (_histograms(sizes, SCALE_SHARE, lambda frame: self._distances(frame, numbers)),)
+            (total,) = yield (
+                _histograms(sizes, SCALE_SHARE, lambda frame: self._distances(self._clip(frame), numbers)),
+            )
             numbers = {
                 each: replace(moments, scale=_scale(moments.scale, table))
                 for (each, moments), table in zip(numbers.items(), _split(total, sizes), strict=True)
@@ -133,9 +138,11 @@ class Scaling:
         ]
 
     def _distances(self, frame: Frame, numbers: dict[Variable, Moments]) -> list[NDArray[np.integer]]:
+        """Zeros don't count, or a column that is mostly zero would seem constant."""
+        columns = ((base_values(self._analysis, each, frame), moments) for each, moments in numbers.items())
         return [
-            octaves(np.abs(base_values(self._analysis, each, frame) - moments.centre) / moments.scale, _OCTAVES)
-            for each, moments in numbers.items()
+            octaves(np.abs(values - moments.centre) / moments.scale * (values != 0), _OCTAVES)
+            for values, moments in columns
         ]
 
     def _of_levels(self, variable: Variable, table: NoisyTotal) -> dict[_Factor, Moments]:
@@ -244,8 +251,9 @@ def _centre(edges: Array, table: NoisyTotal) -> Moments:
     middles = (edges[:-1] + edges[1:]) / 2
     if not shares.any():
         return Moments(float(edges[0]) + width / 2, width)
-    centre = dot(shares, middles)
-    return Moments(centre, min(width, 2**12 * math.sqrt(dot(shares, middles * middles + np.square(np.diff(edges))))))
+    # The bins that touch zero say nothing about the size of the other values.
+    size = math.sqrt(dot(shares * (edges[:-1] * edges[1:] > 0), middles * middles))
+    return Moments(dot(shares, middles), min(width, _REACH * (size or _REACH)))
 
 
 def _scale(bound: float, table: NoisyTotal) -> float:
@@ -253,4 +261,4 @@ def _scale(bound: float, table: NoisyTotal) -> float:
     if not shares.any():
         shares = (table.values == table.values.max()) * (table.values > 2.5 * table.sd)
     squares = np.ldexp(1.0, -2 * np.arange(_OCTAVES))
-    return bound * (_RMS_OF_OCTAVE * math.sqrt(dot(shares, squares)) or 1 / 4)
+    return bound * (_RMS_OF_OCTAVE * math.sqrt(dot(shares, squares)) or 1 / 8)

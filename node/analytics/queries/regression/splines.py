@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.algebra import Array, multiply
 
 _ORDER: Final = 4
 
@@ -19,7 +19,8 @@ def natural_spline(values: Array, knots: Sequence[float]) -> Array:
     basis = _b_splines(inside, padded, 0) + slopes * (values - inside)
     # R drops the first function, and rotates the others by the Householder reflections of the two constraints.
     rotation = np.linalg.qr(_b_splines(ends, padded, 2)[1:], "complete").Q
-    return np.asarray(rotation[:, 2:].T @ basis[1:])
+    # In a private study, a row must round in the same way at every position, which `@` does not promise.
+    return multiply(rotation[:, 2:].T, basis[1:])
 
 
 def _b_splines(values: Array, knots: Array, derivative: int) -> Array:

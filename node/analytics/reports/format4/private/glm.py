@@ -31,8 +31,9 @@ from node.analytics.reports.format4.term_labels import label_forest
 
 _LOW_WEIGHT: Final = 0.6
 _PROBLEMS: Final = {
-    "swamped": "No estimate (NA) for {}: noise swamps the information about them. A level may be rare or empty, or "
-    "terms may be collinear. Merge or remove levels, choose a frequent reference with --ref, or use a larger --spend.",
+    "swamped": "No estimate (NA) for {}: noise swamps the information about them. A level may be rare or empty, "
+    "terms may be collinear, or a range may be far too wide. Merge or remove levels, choose a frequent reference with "
+    "--ref, or use a larger --spend.",
     "diverging": "No estimate (NA) for {}: the fit had not converged by its last round. Some values may predict the "
     "outcome perfectly. Remove the term, or merge its levels.",
 }
