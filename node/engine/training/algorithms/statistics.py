@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
-from node.analytics.queries.registry import computation_for
+from node.analytics.queries.registry import AnyComputation, computation_for
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import Plan, decode_plan, encode_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
-from node.analytics.sums.computation import VETO_ROUNDS_MAX, Computation
+from node.analytics.sums.computation import VETO_ROUNDS_MAX
 from node.analytics.sums.state import Answered, Transcript, decode_state, encode_state, salt_line, without_salt
 from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
@@ -108,7 +108,7 @@ def _completed(plan: bytes, added: tuple[tuple[str, str], ...]) -> bytes:
 
 def computation_of(
     study: StudyView, query: JobView, *, own_cells: bool = False, safeguards: Safeguards = NO_SAFEGUARDS
-) -> Computation:
+) -> AnyComputation:
     """The rounds of the query on the ledger. Raises `AnalyticsError` if it or its plan is invalid."""
     return _computation(encoded_plan_of(study), query.terms.recipe, study.terms.owners, own_cells, safeguards)
 
@@ -116,7 +116,7 @@ def computation_of(
 @lru_cache(maxsize=CACHED_MAX)
 def _computation(
     plan: bytes, recipe: bytes, sites: tuple[str, ...], own_cells: bool, safeguards: Safeguards
-) -> Computation:
+) -> AnyComputation:
     analysis = Analysis(
         _plan(plan), decode_recipe(recipe), sites, version=recipe_version(recipe), safeguards=safeguards
     )
