@@ -5,7 +5,7 @@ largest, up to 1, that keeps the row's score and information within their norms,
 In a model of an event, w doesn't depend on the outcome, and so adds no bias. Otherwise it also limits large residuals.
 
 The search rounds improve the point, the basis and the norms. The final rounds keep the basis and the norms, and are
-averaged. See docs/internals/private-regression.md.
+averaged. See docs/internals/private-statistics.md.
 """
 
 import math
