@@ -96,7 +96,7 @@ def test_a_study_and_a_job_share_a_budget_across_a_restart_and_a_restore(net, to
     assert all(abs(each["rows"] - 400) < 7 * each["std_error"] for each in (first, second))
     assert net.stats("count", "--spend", "40%")["rows"] == first["rows"]
     assert "overdraw" in tools.refused("--dir", east, "job", "approve", late, "--dataset", "rows", "--yes")
-    assert "remain" in tools.refused("--dir", site.folder(ANALYST), "stats", "count", "--spend", "10%")
+    assert "at most" in tools.refused("--dir", site.folder(ANALYST), "stats", "count", "--spend", "10%")
     # The ledger refuses them too if a client doesn't.
     ask = studies.AskPrivate(bytes.fromhex(study), "count", 1, b"", left + 1)
     approve = training.Approve(bytes.fromhex(late), bytes(32), 200, (training.Used("east/rows", 1, None),))
