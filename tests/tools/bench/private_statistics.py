@@ -7,7 +7,7 @@ An estimate that a report withholds counts as not covered.
 """
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from multiprocessing import get_context
@@ -82,9 +82,14 @@ def private_metrics(rows: int) -> tuple[str, str]:
 
 
 def measure_private(rows: int, studies: int = STUDIES) -> list[Metric]:
-    """Each metric is that of the worst kind of query."""
+    """Simulate the studies on all cores."""
     with ProcessPoolExecutor(usable_cores(), get_context("spawn")) as pool:
         outcomes = [each for study in pool.map(partial(run_study, rows), range(studies)) for each in study]
+    return summarize(rows, outcomes)
+
+
+def summarize(rows: int, outcomes: Sequence[Outcome]) -> list[Metric]:
+    """Each metric is that of the worst kind of query."""
     errors, coverage, withheld = {}, {}, {}
     for kind in SHARES:
         own = np.array([(each.error, each.is_covered) for each in outcomes if each.kind == kind])
