@@ -1,4 +1,4 @@
-"""Queries that count each row in one cell: crosstabs, histograms and survival curves. One round with norm 1 does it."""
+"""Queries that count each row in one cell: crosstabs, histograms and survival curves. They need one round."""
 
 import math
 from abc import abstractmethod
@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError
-from node.analytics.private.procedure import Forecast, NoisySum, PrivateProcedure, Steps
+from node.analytics.private.procedure import Forecast, NoisySum, NoisyTotal, PrivateProcedure, Steps
 from node.analytics.queries.km import check_survival, event_code, grid_points, time_grid
 from node.analytics.spec.descriptive import Crosstab, Histogram
 from node.analytics.spec.query import Analysis
@@ -18,6 +18,7 @@ from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 
 CELLS_MAX: Final = 100_000
+_SIZES_SHARE: Final = 0.125
 
 Indices = NDArray[np.int64]
 
@@ -54,10 +55,13 @@ class _Cells(PrivateProcedure):
 
     def steps(self) -> Steps[Result]:
         (total,) = yield (NoisySum(self._size, 1.0, 1.0, lambda frame: (self._cells(frame), 1.0)),)
-        return self._fields | {"counts": total.values.reshape(self._shape).tolist(), "noise_sd": total.sd}
+        return self._result(total)
 
     def forecast(self, units: int) -> list[Forecast]:
         return [Forecast("count in a cell", self.noise_sd(1.0, 1.0), math.sqrt(units / self._size))]
+
+    def _result(self, total: NoisyTotal) -> Result:
+        return self._fields | {"counts": total.values.reshape(self._shape).tolist(), "noise_sd": total.sd}
 
     @abstractmethod
     def _cells(self, frame: Frame) -> Indices:
@@ -123,11 +127,24 @@ class PrivateKaplanMeier(_Cells):
         }
         super().__init__(analysis, (len(groups), 2, len(self._grid)), fields)
 
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        return (self._size + self._shape[0],)
+
+    def steps(self) -> Steps[Result]:
+        """With the groups' sizes, an early number at risk doesn't carry the noise of all later times."""
+        groups = self._shape[0]
+        cells, sizes = yield (
+            NoisySum(self._size, 1.0, 1 - _SIZES_SHARE, lambda frame: (self._cells(frame), 1.0)),
+            NoisySum(groups, 1.0, _SIZES_SHARE, lambda frame: (self._cells(frame) // (self._size // groups), 1.0)),
+        )
+        return self._result(cells) | {"sizes": sizes.values.tolist(), "size_sd": sizes.sd}
+
     def forecast(self, units: int) -> list[Forecast]:
         """For equal groups without censoring, whose curves reach 0.5 halfway along the grid."""
         groups, _, times = self._shape
         rows = max(units / groups, 1)
-        noise_sd = self.noise_sd(1.0, 1.0) * math.sqrt(0.6 * times) / rows
+        noise_sd = self.noise_sd(1.0, 1.0) * math.sqrt(0.5 * times) / rows
         return [Forecast("survival probability near the median", noise_sd, 0.5 / math.sqrt(rows))]
 
     def _cells(self, frame: Frame) -> Indices:

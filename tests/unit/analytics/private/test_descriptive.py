@@ -214,6 +214,15 @@ def test_values_outside_the_range_are_clipped_with_a_warning():
     assert any("values of age are above 100. That is the end of its range" in each for each in report.warnings)
 
 
+def test_a_grid_far_beyond_the_follow_up_adds_little_noise_to_early_times():
+    rows, query = draw(np.random.default_rng(11), 2000), KaplanMeier(time="months", event="died", at=(12.0,))
+    plans = [COLUMNS | {"months": numeric(0, 4000, time_grid=list(range(4, end, 4)))} for end in (60, 4000)]
+
+    short, long = (private_report(private_analysis(each, query), rows, np.zeros).json["at"][0] for each in plans)
+
+    assert long["noise_std_error"] < 1.3 * short["noise_std_error"]
+
+
 def test_a_coarse_grid_gets_a_warning():
     random = np.random.default_rng(7)
     columns = COLUMNS | {"months": numeric(0, 100, time_grid=[30, 60])}

@@ -21,8 +21,35 @@ from node.analytics.reports.format4.private.estimates import (
 )
 from node.analytics.reports.format4.private.noise import Z_95
 
+_LATER: Final = 0.8
 _ROWS_MIN: Final = 1e-6
 _RANK_TOLERANCE: Final = 1e-9
+
+
+@dataclass(frozen=True, slots=True)
+class Noise:
+    """The noise in a group's counts, once least squares has reconciled them with its noisy size."""
+
+    sd: float
+    """Of a count before that."""
+    pull: float
+    """The part of the difference between the size and the counts' sum that each count gets."""
+
+    def of_sum(self, cells: Floats | int) -> Floats:
+        """The standard deviation in a sum of this many counts."""
+        return self.of_combination(cells, cells)
+
+    def of_combination(self, total: Floats | int, squares: Floats | int) -> Floats:
+        """The same for a linear combination, given the sum of its coefficients and of their squares."""
+        return np.asarray(self.sd * np.sqrt(np.maximum(squares - self.pull * total * total, 0)))
+
+
+def reconcile(result: Result) -> tuple[Floats, Noise]:
+    """The counts by group, event or censoring, and time."""
+    counts = np.array(result["counts"], np.float64)
+    pull = 1 / (counts[0].size + (result["size_sd"] / result["noise_sd"]) ** 2)
+    gaps = np.array([size - math.fsum(own.ravel()) for size, own in zip(result["sizes"], counts, strict=True)])
+    return counts + pull * gaps[:, None, None], Noise(result["noise_sd"], pull)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,23 +87,25 @@ class Curve:
         return median, None if low is None else self.grid[max(low - 1, 0)], None if high is None else self.grid[high]
 
 
-def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, sd: float) -> Curve:
+def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, noise: Noise) -> Curve:
     """Without noise, the values and intervals are those of R's `survfit` for the rounded times."""
-    risk, cells = _at_risk(events + censored), 2 * np.arange(len(grid), 0, -1)
+    risk, cells = _at_risk(events + censored), 2.0 * np.arange(len(grid), 0, -1)
+    sds = noise.of_sum(cells)
     # The first test keeps out empty groups. A strict one at later times would end mostly the curves that fall fast.
-    end = _visible(risk, sd / 2 * np.sqrt(cells)) if is_visible(risk[0], sd * math.sqrt(cells[0])) else 0
+    end = _visible(risk, _LATER * sds) if is_visible(risk[0], sds[0]) else 0
     rows, deaths = risk[:end], events[:end]
     left = np.maximum(rows - deaths, _ROWS_MIN)
     survival, greenwood = np.cumprod(left / rows), np.cumsum(deaths / (rows * left))
     # By a count up to time k, log S(k) has the derivative greenwood, less 1 / left for an event. By a later count, it
     # has greenwood[k].
     squares = np.cumsum((greenwood - 1 / left) ** 2 + greenwood**2) + (cells[:end] - 2) * greenwood**2
-    noise = sd * survival * np.sqrt(squares)
-    end = next((at for at, each in enumerate(noise.tolist()) if stable(each) > PROBABILITY_NOISE_MAX), end)
+    total = np.cumsum(2 * greenwood - 1 / left) + (cells[:end] - 2) * greenwood
+    errors = survival * noise.of_combination(total, squares)
+    end = next((at for at, each in enumerate(errors.tolist()) if stable(each) > PROBABILITY_NOISE_MAX), end)
     survival = survival[:end]
     monotone = np.clip((np.minimum.accumulate(survival) + np.maximum.accumulate(survival[::-1])[::-1]) / 2, 0, 1)
     steps = tuple(
-        map(_step, monotone.tolist(), np.maximum.accumulate(np.maximum(greenwood, 0)).tolist(), noise.tolist())
+        map(_step, monotone.tolist(), np.maximum.accumulate(np.maximum(greenwood, 0)).tolist(), errors.tolist())
     )
     # Those censored at the grid's end include all later ones, which are in no gap.
     inner = np.append(0.0, censored[:-1])[:end]
@@ -84,12 +113,12 @@ def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, sd
     return Curve(grid, tuple(risk.tolist()), steps, tuple(effects.tolist()))
 
 
-def log_rank(events: Floats, censored: Floats, sd: float) -> Result | None:
+def log_rank(events: Floats, censored: Floats, noise: Noise) -> Result | None:
     """The test for one row of counts per group. It leaves out groups and late times that may have nobody at risk."""
     risk, size = _at_risk(events + censored), events.shape[1]
-    kept = [is_visible(rows, sd * math.sqrt(2 * size)) for rows in risk[:, 0]]
+    kept = [is_visible(rows, float(noise.of_sum(2 * size))) for rows in risk[:, 0]]
     events, risk, groups = events[kept], risk[kept], sum(kept)
-    end = _visible(risk.sum(axis=0), sd * np.sqrt(2 * groups * np.arange(size, 0, -1)))
+    end = _visible(risk.sum(axis=0), math.sqrt(groups) * noise.of_sum(2.0 * np.arange(size, 0, -1)))
     if groups < 2 or not end:
         return None
     events, rows = events[:, :end], risk[:, :end].sum(axis=0)
@@ -101,9 +130,11 @@ def log_rank(events: Floats, censored: Floats, sd: float) -> Result | None:
     own = np.eye(groups)[:, :, None] - shares[:, None, :]
     through_risk = -np.cumsum(own * (deaths / rows), axis=2)
     slopes = np.hstack([own + through_risk, through_risk]).reshape(groups, -1)
-    noise = slopes @ slopes.T + 2 * (size - end) * through_risk[:, :, -1] @ through_risk[:, :, -1].T
+    last, later = through_risk[:, :, -1], 2 * (size - end)
+    totals = (own + 2 * through_risk).sum(axis=2) + later * last
+    added = noise.sd**2 * (slopes @ slopes.T + later * last @ last.T - noise.pull * totals @ totals.T)
     values, vectors = np.linalg.eigh(sampling)
-    values, vectors = np.linalg.eigh((vectors * np.maximum(values, 0)) @ vectors.T + sd * sd * noise)
+    values, vectors = np.linalg.eigh((vectors * np.maximum(values, 0)) @ vectors.T + added)
     used = values > _RANK_TOLERANCE * values[-1]
     return chi_square(math.fsum((excess @ vectors)[used] ** 2 / values[used]), int(used.sum())) if used.any() else None
 

@@ -4,15 +4,13 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 
-import numpy as np
-
 from node.analytics.reports.format1.km import NOT_REACHED, _ticks
 from node.analytics.reports.format1.numbers import count_cell, fixed, number, plain, stable, text_cell
 from node.analytics.reports.format1.remedies import listed
 from node.analytics.reports.format1.report import Cell, Report, Series, Table
 from node.analytics.reports.format4.inputs import Analysis, Descriptive, Result
 from node.analytics.reports.format4.private import estimates
-from node.analytics.reports.format4.private.curves import Curve, estimate_curve, log_rank
+from node.analytics.reports.format4.private.curves import Curve, Noise, estimate_curve, log_rank, reconcile
 from node.analytics.reports.format4.private.estimates import TOO_NOISY, noisy_count_cell, whole
 from node.analytics.reports.format4.private.noise import noise_fact, noise_warnings
 from node.analytics.reports.format4.render.survival import SurvivalFigure
@@ -20,20 +18,20 @@ from node.analytics.reports.format4.render.survival import SurvivalFigure
 
 def report(result: Result, analysis: Analysis) -> Report:
     """Medians, the curves at the query's times or at round ones, their steps, and the log-rank test."""
-    query, grid, sd = analysis.query, tuple(result["times"]), result["noise_sd"]
+    query, grid = analysis.query, tuple(result["times"])
     assert isinstance(query, Descriptive)
-    counts, heading = np.array(result["counts"], np.float64), query.by or "group"
+    (counts, noise), heading = reconcile(result), query.by or "group"
     curves = {
-        name or "all": estimate_curve(grid, own[0], own[1], sd)
+        name or "all": estimate_curve(grid, own[0], own[1], noise)
         for name, own in zip(result["groups"], counts, strict=True)
     }
     end = grid[max(1, *(len(curve.steps) - 1 for curve in curves.values()))]
     ticks = _ticks(end)
     # Grid times have narrower intervals than those between them.
     times = query.at or tuple(dict.fromkeys(grid[bisect_left(grid, time)] for time in ticks[1:]))
-    test = log_rank(counts[:, 0], counts[:, 1], sd) if query.by else None
+    test = log_rank(counts[:, 0], counts[:, 1], noise) if query.by else None
     tables = (
-        _median_table(heading, curves, counts[:, 0], sd),
+        _median_table(heading, curves, counts[:, 0], noise),
         _step_table("Survival over time", heading, curves, times),
         _step_table("Steps", heading, curves, None),
     )
@@ -83,7 +81,7 @@ def _group_json(level: str | None, curve: Curve, counts: estimates.Floats) -> Re
     }
 
 
-def _median_table(heading: str, curves: Mapping[str, Curve], events: estimates.Floats, sd: float) -> Table:
+def _median_table(heading: str, curves: Mapping[str, Curve], events: estimates.Floats, noise: Noise) -> Table:
     def cell(curve: Curve, time: float | None) -> Cell:
         if not curve.steps:
             return TOO_NOISY
@@ -94,8 +92,8 @@ def _median_table(heading: str, curves: Mapping[str, Curve], events: estimates.F
     rows = tuple(
         (
             text_cell(label),
-            noisy_count_cell(curve.at_risk[0], sd * math.sqrt(2 * len(own))),
-            noisy_count_cell(math.fsum(own), sd * math.sqrt(len(own))),
+            noisy_count_cell(curve.at_risk[0], float(noise.of_sum(2 * len(own)))),
+            noisy_count_cell(math.fsum(own), float(noise.of_sum(len(own)))),
             *(cell(curve, time) for time in curve.medians()),
         )
         for (label, curve), own in zip(curves.items(), events, strict=True)
@@ -160,8 +158,8 @@ def _warnings(curves: Mapping[str, Curve], query: Descriptive, test: Result | No
     if short := [label for label, curve in curves.items() if len(curve.steps) < len(curve.grid)]:
         subject = f"For {query.by} = {listed(short)}, the curve" if query.by else "The curve"
         yield (
-            f"{subject} ends before the grid does, because too few are at risk to show through the noise. A larger "
-            "--spend or a grid with fewer times extends it."
+            f"{subject} ends before the grid does, because too few are at risk to show through the noise. Its last "
+            "points tend to be too high. A larger --spend or a grid with fewer times extends it."
         )
     if query.by and test is None:
         yield "There is no test: it needs two groups that show through the noise."
