@@ -87,7 +87,7 @@ def why_unaffordable(study: Study, cost: int) -> str:
         return ""
     if left < privacy["limit"] - privacy["spent"]:
         cause = "a data owner's own budget, which training jobs and other studies also use,"
-        more = "Only that owner can raise it"
+        more = "That owner can raise it, or set it again if it was removed"
     else:
         cause = f"the budget of study {id_}"
         more = f"If the data owners agree to more, run: lepton study amend {id_} --epsilon EPSILON"

@@ -43,6 +43,7 @@ PRACTISED = (
     "python",
     "programs",
     "tasks",
+    "private-studies",
     "settings",
     "members",
     "operations",

@@ -81,10 +81,10 @@ async def test_only_a_new_query_or_again_pays(tmp_path):
         second = await stats.count(spend="10%", again=True)
         curves, later = [await stats.km("days", "disease", at=[time], spend="50%") for time in (200, 400)]
         assert (second.id != first.id, later.id, later.json["at"][0]["time"]) == (True, curves.id, 400)
-        with pytest.raises(InvalidArgument, match="needs 40%, but .* allows at most --spend 30%"):
+        with pytest.raises(InvalidArgument, match=r"needs 40%, but .* allows at most --spend 30%"):
             await stats.count(spend="40%")
         await stats.histogram("age", spend="30%")
-        with pytest.raises(InvalidArgument, match="is spent. Earlier results stay free"):
+        with pytest.raises(InvalidArgument, match=r"is spent\. Earlier results stay free"):
             await stats.count(spend="1%")
         assert (await stats.count(spend="10%")).id == second.id
 
@@ -93,23 +93,18 @@ async def test_only_a_new_query_or_again_pays(tmp_path):
             await local.studies.approve((await local.studies.amend(file=file)).id)
             if old.startswith("epsilon"):
                 assert (await stats.count(spend="10%")).id == second.id
-        with pytest.raises(InvalidArgument, match="before an amendment changed .* add --again"):
+        with pytest.raises(InvalidArgument, match=r"before an amendment changed .* add --again"):
             await stats.histogram("age", spend="30%")
         assert (await local.studies.get())["used"] == 0
 
 
 async def test_an_interrupted_query_is_resumed_and_a_refunded_one_is_asked_anew(tmp_path):
     async with private_study(tmp_path, f"queries = []\n{STUDY}") as (cluster, local, url, _):
-
-        async def interrupted():
-            async with RemoteMember(url, token=token, say=lambda _: None) as remote:
-                asking = asyncio.create_task(remote.stats.count(spend="10%"))
-                while not await local.stats.list():
-                    await asyncio.sleep(0.05)
-                asking.cancel()
-
-        token = token_of(cluster["m1"], "ana", "admin")
-        await interrupted()
+        has_asked, token = asyncio.Event(), token_of(cluster["m1"], "ana", "admin")
+        async with RemoteMember(url, token=token, say=lambda _: has_asked.set()) as remote:
+            asking = asyncio.create_task(remote.stats.count(spend="10%"))
+            await has_asked.wait()
+            asking.cancel()
         (waiting,) = await local.stats.list()
         with pytest.raises(QueryPending, match=waiting["id"][:8]):
             await local.stats.within(0).count(spend="10%")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
+from node.analytics.private.simulation import simulate
 from node.analytics.queries.local import run_locally
 from node.analytics.queries.validate import frame_of
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
@@ -22,7 +23,7 @@ from node.analytics.sums.frame import Frame
 from node.analytics.sums.state import Answered, encode_state, salt_line
 from node.base.codec import encode
 from node.documents.result_page import write_page
-from node.ledger.contracts import studies
+from node.ledger.contracts import privacy, sharing, studies
 from node.ledger.contracts import training as t
 from node.testing.signing import verify_hash
 from tests.tools.model_cards import ORGS, Story, sha256
@@ -90,7 +91,9 @@ def predictions(site, task):
 def final_state(query, plan=PLAN, **changes):
     sites = range(len(OWNERS))
     frames = [predictions(site, query.task) if query.kind == "validate" else frame(site) for site in sites]
-    return salt_line() + encode_state(Answered(run_locally(Analysis(plan, query, tuple(OWNERS)), frames) | changes))
+    analysis, noise = Analysis(plan, query, tuple(OWNERS)), np.random.default_rng(0).standard_normal
+    result = simulate(analysis, frames, noise) if analysis.is_private else run_locally(analysis, frames)
+    return salt_line() + encode_state(Answered(result | changes))
 
 
 class StudyStory(Story):
@@ -100,13 +103,24 @@ class StudyStory(Story):
         super().__init__()
         expires_ms = self.society.time_ms + DAY_MS
         terms = studies.StudyTerms(name, "tests", tuple(OWNERS), (ANALYST,), (), 99, expires_ms, encode_plan(plan))
-        self.study = self.call(ANALYST, "propose", terms, studies.CONTRACT)
+        private = studies.PrivateTerms(terms, studies.PrivacyLimit(plan.limit, plan.unit))
+        proposal = ("propose-private", private) if plan.limit else ("propose", terms)
+        self.study = self.call(ANALYST, *proposal, studies.CONTRACT)
         for org in OWNERS:
-            approval = studies.Approve(self.study, sha256(org.encode()), ROWS + 7)
+            approval = studies.Approve(self.study, sha256(org.encode()), ROWS + 7, self._budgeted(org, plan.limit))
             self.call(org, "approve", replace(approval, incomplete=incomplete), studies.CONTRACT)
 
+    def _budgeted(self, org, limit):
+        if not limit:
+            return ()
+        self.call(org, "register", sharing.Register("rows", sha256(org.encode())), "sharing")
+        self.call(org, "set-budget", privacy.SetBudget(f"{org}/rows", limit, "1e-05"), "privacy")
+        return (t.Used(f"{org}/rows", 1, None),)
+
     def ask(self, query):
-        self.id = self.call(ANALYST, "ask", studies.Ask(self.study, query.kind, 3, encode_recipe(query)), "studies")
+        fields = (self.study, query.kind, 3, encode_recipe(query))
+        call = studies.AskPrivate(*fields, query.cost) if query.cost else studies.Ask(*fields)
+        self.id = self.call(ANALYST, call.method, call, studies.CONTRACT)
         return self
 
     def finish(self, state, ending=t.Ending.FINAL):
@@ -183,6 +197,25 @@ def record_exact(folder):
     _save(folder, StudyStory(plan=plan), queries, plan)
 
 
+def record_private(folder):
+    fields = PLAN.model_dump() | {"disclosure": "private", "epsilon": 40.0}
+    for name, high in (("age", 120.0), ("days", 1000.0), ("visits", 30.0)):
+        fields["columns"][name]["range"] = (0.0, high)
+    plan = parse_plan(fields)
+    queries = {
+        "count": Count(where=("age >= 50",)),
+        "crosstab": Crosstab(row="arm", column="died"),
+        "histogram": Histogram(column="age", by="sex"),
+        "table1": Table1(variables=("age", "sex"), by="died", tests=True),
+        "km": KaplanMeier(time="days", event="died", by="sex"),
+        "glm-binomial": glm_query("died ~ age + sex", plan, family="binomial"),
+        "glm-gaussian": glm_query("visits ~ sex", plan),
+    }
+    paid = {name: query.model_copy(update={"cost": plan.limit // 8}) for name, query in queries.items()}
+    swamped = {f"{name}-swamped": queries[name].model_copy(update={"cost": 500}) for name in ("km", "glm-binomial")}
+    _save(folder, StudyStory(plan=plan), paid | swamped, plan)
+
+
 def _save(folder, story, queries, plan, **changes):
     folder.mkdir(parents=True)
     (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
@@ -196,3 +229,4 @@ if __name__ == "__main__":
     record_unusual(RECORDED / f"{sys.argv[1]}-unusual")
     record_checkboxes(RECORDED / f"{sys.argv[1]}-checkboxes")
     record_exact(RECORDED / f"{sys.argv[1]}-exact")
+    record_private(RECORDED / f"{sys.argv[1]}-private")

@@ -51,7 +51,7 @@ def build_report(result: Result, analysis: Analysis, incomplete: Collection[str]
     except MALFORMED as error:
         raise AnalyticsError(
             f"the result of this {analysis.query.kind} query is malformed ({type(error).__name__}: {error}). A site "
-            "may have sent false sums; run the query again"
+            f"may have sent false sums; run the query again{', with --again' if analysis.is_private else ''}"
         ) from error
     json = envelope | report.json | {"warnings": list(warnings)}
     return replace(

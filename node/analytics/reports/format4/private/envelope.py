@@ -13,7 +13,8 @@ COST: Final = "Cost"
 
 def share_text(share: float) -> str:
     """A share of a budget, such as 30%, 12.5% or 0.04%. Only all of it is 100%."""
-    return f"{100 * share:.{6 if 0.999 < share < 1 else 3}g}%"
+    digits = 2 if share < 0.01 else 6 if 0.999 < share < 1 else 3
+    return f"{100 * share:.{digits}g}%"
 
 
 def privacy_json(result: Result, analysis: Analysis) -> Result:
