@@ -8,6 +8,7 @@ purpose = "research"
 expires = "2099-01-01"
 disclosure = "private"
 epsilon = 4.0
+confirmed_public = true
 
 [columns]
 age = { range = [18, 100], cuts = [40, 60] }
