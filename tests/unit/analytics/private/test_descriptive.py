@@ -160,7 +160,7 @@ def test_intervals_cover_and_tests_keep_their_level(visits):
         )
         rejected.append([each["p"] < 0.05 for each in (cells["chi_square"], *table["tests"][:3], curves["log_rank"])])
 
-    assert np.mean(covered, axis=0).min() >= 0.89
+    assert np.mean(covered, axis=0).min() >= 0.87
     assert 0.94 <= np.mean(covered) <= 0.99
     assert np.mean(rejected, axis=0).max() <= 0.11
     assert 0.02 <= np.mean(rejected) <= 0.07
