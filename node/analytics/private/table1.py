@@ -202,7 +202,7 @@ class PrivateTable1(PrivateProcedure):
         ]
 
     def _choose_norm(self, states: Sequence[_States], windows: Sequence[_Window]) -> Steps[float]:
-        """The largest norm that is common enough to show through the noise."""
+        """The smallest norm for which the weight that clipping takes from the rows is within the noise."""
 
         def cells(frame: Frame) -> Vectors:
             values = self._vectors(frame, states, windows)[1]
@@ -211,8 +211,14 @@ class PrivateTable1(PrivateProcedure):
         (total,) = yield (NoisySum(len(_NORMS), 1.0, self._shares["norms"], cells),)
         peaks = [max(each.high - each.centre, each.centre - each.low) / each.scale for each in windows]
         worst = math.sqrt(math.fsum(peak * peak for peak in (*peaks, *(each.weight for each in states))))
-        common = np.flatnonzero(total.values[: np.searchsorted(_NORMS, worst) + 1] > 3 * total.sd)
-        return min(float(_NORMS[max(common[-1], 1)]), worst) if common.size else worst
+        counts = total.values[: np.searchsorted(_NORMS, worst) + 1]
+        common = np.flatnonzero(counts > 3 * total.sd)
+        for at in range(max(int(common[-1]), 1), len(counts)) if common.size else ():
+            # Correlated variables spread many rows thinly over the larger norms.
+            lost = 1 - _NORMS[at] / _NORMS[at : len(counts)]
+            if math.fsum(lost * counts[at:]) <= 2 * total.sd * math.sqrt(math.fsum(lost * lost)):
+                return min(float(_NORMS[at]), worst)
+        return worst
 
     def _vectors(self, frame: Frame, states: Sequence[_States], windows: Sequence[_Window]) -> tuple[Indices, Floats]:
         """In the part for its group, a row's weighted indicators, and then its scaled values."""

@@ -192,6 +192,20 @@ def test_a_range_that_is_too_wide_costs_little(bounds):
     assert shown["mean"] == pytest.approx(rows["fever"].mean(), abs=0.5 / np.sqrt(20_000))
 
 
+def test_clipping_correlated_variables_leaves_little_bias():
+    random, names, errors = np.random.default_rng(12), [f"flag{at}" for at in range(20)], []
+    analysis = private_analysis(dict.fromkeys(names, categorical("0", "1")), Table1(variables=tuple(names)), share=0.15)
+
+    for _ in range(15):
+        common = random.normal(size=3000)
+        rows = {name: 0.85 * common + 0.5 * random.normal(size=3000) > 1.9 for name in names}
+        for variable in private_report(analysis, rows, random.standard_normal).json["variables"]:
+            share = variable["overall"]["proportions"][1]
+            errors.append((share["estimate"] - rows[variable["name"]].mean()) / share["std_error"])
+
+    assert abs(np.mean(errors)) < 0.6
+
+
 def test_a_pile_of_zeros_is_the_median_and_does_not_hide_the_other_values():
     random = np.random.default_rng(5)
     rows = {"cost": np.where(random.random(20_000) < 0.9, 0, random.gamma(1, 5000, 20_000))}
