@@ -220,7 +220,7 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
         score, information, *lengths = yield (*sums, *[point.score_lengths(0.5 / SEARCH_ROUNDS)] * (not model.is_event))
         point, moves = _search(point, moves, units, score, information)
         if lengths:
-            point = _with_norm(point, *lengths, _SEARCH_MARGIN)
+            point = _with_norm(point, lengths[0], _SEARCH_MARGIN)
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
         # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
@@ -320,7 +320,7 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
 def _floor(information: Spectrum, sd: float, typical: float) -> float:
     """The eigenvalue that noise alone rarely exceeds, or almost never if a `typical` one is far above that."""
     values = information.values
-    weak = np.count_nonzero(values < sd * 3)
+    weak = int(np.count_nonzero(values < sd * 3))
     edge = sd * math.sqrt(2 * max(weak, 1))
     return max(edge + 0.6 * sd, min(edge + 3 * sd, typical / 5))
 

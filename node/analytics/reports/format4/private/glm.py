@@ -137,7 +137,7 @@ def _trends(analysis: Analysis, query: Glm) -> list[str]:
 
 
 def _add_tests(base: Report, result: Result) -> Report:
-    tests = []
+    tests: list[Result] = []
     for each in result["anova"]:
         df, wald = int(each["df"]), finite(each["wald"])
         p = None if wald is None else finite(special.chdtrc(df, wald))
