@@ -49,8 +49,9 @@ class Bulk:
         return _within(self.low, self.high, _even(first, last, bins), first - outside, last + outside, ends)
 
     def octaves(self) -> Floats:
-        """Distances from the centre that double, from the bulk's edge to beyond the range."""
-        first = max((self.upper - self.lower) / 2, math.ldexp(self.extent, 1 - OCTAVES))
+        """Distances from the centre that double, from the bulk's nearer edge to beyond the range."""
+        nearer = min(self.upper - self.centre, self.centre - self.lower)
+        first = max(nearer, (self.upper - self.lower) / 8, math.ldexp(self.extent, 1 - OCTAVES))
         return np.ldexp(first, np.arange(OCTAVES))
 
 
@@ -87,7 +88,7 @@ def find_reach(bulk: Bulk, counts: Floats, sd: float) -> float:
     """
     octaves, top = bulk.octaves(), -1
     for at in range(int(np.count_nonzero(octaves < bulk.extent))):
-        if counts[at] > (2.5 if at == top + 1 else 4) * sd:
+        if counts[at] > (3 if at == top + 1 else 4) * sd:
             top = at
     if top < 0:
         return bulk.extent

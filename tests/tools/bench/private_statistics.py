@@ -30,7 +30,7 @@ from tests.tools.bench.metrics import Metric
 
 STUDIES: Final = 500
 SITES: Final = ("a", "b", "c", "d")
-SHARES: Final = {"count": 0.01, "means": 0.35, "histogram": 0.04, "curves": 0.10, "logistic": 0.50}
+SHARES: Final = {"count": 0.01, "means": 0.37, "histogram": 0.02, "curves": 0.10, "logistic": 0.50}
 CUTS: Final = tuple(range(35, 80, 5))
 TIMES: Final = (12.0, 24.0, 36.0, 48.0)
 NORMAL: Final = {"age": (55, 13, [0, 120]), "sbp": (130, 18, [0, 300]), "sodium": (140, 3, [100, 200])}
