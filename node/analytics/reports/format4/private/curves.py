@@ -89,7 +89,7 @@ class Curve:
 
 def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, noise: Noise) -> Curve:
     """Without noise, the values and intervals are those of R's `survfit` for the rounded times."""
-    risk, cells = _at_risk(events + censored), 2.0 * np.arange(len(grid), 0, -1)
+    risk, cells = _at_risk(events + censored), np.arange(2 * len(grid), 0, -2, dtype=np.float64)
     sds = noise.of_sum(cells)
     # The first test keeps out empty groups. A strict one at later times would end mostly the curves that fall fast.
     end = _visible(risk, _LATER * sds) if is_visible(risk[0], sds[0]) else 0
@@ -118,7 +118,7 @@ def log_rank(events: Floats, censored: Floats, noise: Noise) -> Result | None:
     risk, size = _at_risk(events + censored), events.shape[1]
     kept = [is_visible(rows, float(noise.of_sum(2 * size))) for rows in risk[:, 0]]
     events, risk, groups = events[kept], risk[kept], sum(kept)
-    end = _visible(risk.sum(axis=0), math.sqrt(groups) * noise.of_sum(2.0 * np.arange(size, 0, -1)))
+    end = _visible(risk.sum(axis=0), math.sqrt(groups) * noise.of_sum(np.arange(2 * size, 0, -2, dtype=np.float64)))
     if groups < 2 or not end:
         return None
     events, rows = events[:, :end], risk[:, :end].sum(axis=0)
