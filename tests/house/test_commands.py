@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
 SHELL = re.compile(r"^```sh.*?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"(?:^|[(\s])(scripts/spawn(?: .*)?|lepton .*)$")
+SHELL_SYNTAX = re.compile(r" (?:>|\||&&) |; done$")
 ADVISED = re.compile(r"(?:[Rr]un|use|with|:) `?lepton ([a-z][a-z-]*)(?: ([a-z][a-z0-9-]*))?")
 IN_TEXT = re.compile(r"`(lepton [^`]+)`")
 
@@ -23,7 +24,7 @@ def typed_lines(page: Path) -> list[str]:
     """Every `lepton …` in the page's blocks of shell, without what the shell does with it."""
     lines = [line for block in SHELL.findall(page.read_text()) for line in block.replace("\\\n", " ").splitlines()]
     found = [typed[1] for line in lines if (typed := TYPED.search(line.partition(" #")[0].rstrip()))]
-    return [re.split(r" (?:>|\||&&) ", line)[0].replace("scripts/spawn", "lepton spawn") for line in found]
+    return [SHELL_SYNTAX.split(line)[0].replace("scripts/spawn", "lepton spawn") for line in found]
 
 
 def parse(words: list[str]) -> None:
