@@ -100,7 +100,7 @@ class QuerySummary(TypedDict):
     cost: int
     """What a query of a private study was charged, μ² in millionths; 0 in other studies."""
     refunded: bool
-    """Whether that was given back, because the query ended before any sum was exchanged."""
+    """Whether that was given back, because the query ended before it started."""
 
 
 class Study(StudySummary):

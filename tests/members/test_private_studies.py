@@ -126,7 +126,7 @@ async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_com
         await net.submit("m1", training.CONTRACT, "approve", net.job(query).approval_for("m1"))
 
         assert (await net.ended(query))["state"] == "failed"
-        assert (draws, spent(net)) == ([], 0)
+        assert (draws, spent(net)) == ([], 1)
 
 
 @pytest.mark.parametrize("owners", [2, 3], ids=["unmasked", "masked"])
@@ -166,7 +166,7 @@ async def test_a_site_sends_one_message_for_a_charge_across_restarts_and_restore
         later = count_draws(net, "m1")
         summary = await net.ended(second)
         assert (summary["state"], net.job(second).left_out[0].why) == ("failed", "input-lost")
-        assert (len(draws), later, summary["refunded"], spent(net)) == (1, [], True, COUNT.cost)
+        assert (len(draws), later, summary["refunded"], spent(net)) == (1, [], False, 2 * COUNT.cost)
 
 
 async def test_cancelling_after_the_exchange_keeps_the_charge_and_new_noise_is_drawn(tmp_path):

@@ -91,6 +91,7 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
         return
     used = terms.exponent if exponent is None else exponent
     opened = _opened(job.training_round, cohort, used, job.model or ZERO_DIGEST, context.time_ms)
+    make_charges_final(context, id_)
     context.store(round_key(id_, job.training_round), opened)
     context.store(job_key(id_), job)
     emit(context, "opened", id_, job.training_round)
@@ -336,7 +337,6 @@ def end_committing(open_: OpenRound) -> None:
     leaves = leaf_count(open_.job.length, len(open_.terms.participants), most, exact=open_.is_exact)
     ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
-    make_charges_final(open_.context, open_.id)
     open_.move(Phase.REDUCING)
 
 

@@ -1,8 +1,7 @@
-"""Charges a private query to its study and to its owners' data sets, and refunds one that released nothing.
+"""Charges a private query to its study and to its owners' data sets, and refunds one that never started.
 
-A member serves its sums only in a round that has reached `REDUCING`, and round 0 has nothing from the rows. So a query
-that ends before any round gets there is refunded. After that it costs everything, because its rounds have unequal
-shares, which the ledger does not know.
+Once the sites may run a query on their rows, it costs everything. Its rounds have unequal shares, which the ledger does
+not know, and a refund would let an analyst time the sites for free.
 """
 
 from dataclasses import dataclass
@@ -37,7 +36,7 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class Refundable:
-    """The charges of an open query that has not exchanged a sum yet."""
+    """The charges of an open query that has not started."""
 
     cost: QueryCost
     charges: tuple[privacy.Charge, ...]
@@ -59,7 +58,7 @@ def charge_query(context: Context, cost: QueryCost, approvals: tuple[Approval, .
 
 
 def make_charges_final(context: Context, id_: Digest) -> None:
-    """Call it when members may begin to serve a job's updates."""
+    """Call it when a round opens."""
     if context.protocol >= PRIVATE_QUERIES_SINCE and context.get(refundable_key(id_)) is not None:
         context.delete(refundable_key(id_))
 

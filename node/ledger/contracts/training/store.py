@@ -291,7 +291,7 @@ def asked_by(view: View, org: OrgId) -> tuple[OpenQuery, ...]:
 
 
 def forget_query(context: Context, id_: Digest) -> None:
-    """If a job that ends is a query, remove it from its analyst's open ones, and refund it if it released nothing."""
+    """If a job that ends is a query, remove it from its analyst's open ones, and refund it if it never started."""
     if is_query(context, id_) and (proposed := context.load(Proposed, proposed_key(id_))) is not None:
         others = tuple(query for query in asked_by(context, proposed.proposer) if query.job != id_)
         context.store(asked_key(proposed.proposer), OpenQueries(others))

@@ -120,15 +120,13 @@ ENDINGS = {
 
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("stage", STAGES)
-def test_a_query_is_refunded_only_until_a_sum_may_be_served(world, stage, ending):
+def test_a_query_is_refunded_only_until_it_starts(world, stage, ending):
     world.to(stage)
-    if stage == "committing":
-        world.by_all(world.commitment(), ["m0", "m2"])
 
     ENDINGS[ending](world)
 
     assert world.job.expires_ms is None
-    assert world.spent == [COST * (stage in ("reducing", "closing"))] * 4
+    assert world.spent == [COST * (stage != STAGES[0])] * 4
 
 
 def test_a_query_that_ends_in_a_later_round_is_not_refunded(world):
