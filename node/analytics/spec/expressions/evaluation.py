@@ -129,7 +129,8 @@ class Evaluator:
             return Value("date", np.asarray(operation(left.data, right.data)))
         left, right = _numeric(left, first), _numeric(right, last)
         codes = None if left.codes is None or right.codes is None else operation.outer(left.codes, right.codes).ravel()
-        return number(operation(left.data, right.data), codes)
+        # NA^0 and 1^NA are 1, so such a power is not the constant NA.
+        return number(operation(left.data, right.data), None if sign == "^" and (left.is_na or right.is_na) else codes)
 
     def _match(self, subject: Node, table: Node) -> Array:
         """Like R's `match`, from 0."""

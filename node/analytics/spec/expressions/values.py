@@ -55,8 +55,9 @@ class Value:
         return Value("text", np.where(np.isnan(self.data), np.nan, indices), self.categories)
 
     def translated(self, table: Sequence[float]) -> Array:
-        """For a text, the table's entry for each row's level."""
-        return np.asarray(np.array([*table, np.nan])[np.nan_to_num(self.data, nan=-1).astype(np.intp)])
+        """For a text, the table's entry for each row's level. It cannot fail, since that would reveal a row."""
+        indices = np.where((self.data >= 0) & (self.data < len(table)), self.data, -1).astype(np.intp)
+        return np.asarray(np.array([*table, np.nan])[indices])
 
 
 def number(data: ArrayLike, codes: Iterable[float] | None = None) -> Value:
