@@ -44,6 +44,12 @@ _TRAILING_CHARACTERS = " \t\r\n\x1a"
 def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a delimited text file. Raises `TableError`."""
     encoding = read_as.encoding or find_encoding(source)
+    if read_as.is_cellwise and encoding == "cp1252" and not read_as.encoding:
+        # Otherwise one invalid byte would change the text of the other rows.
+        raise TableError(
+            f"{source.name} is not UTF-8, and a private study doesn't guess the encoding: save it as UTF-8, or specify "
+            "it, such as with --read-as encoding=cp1252"
+        )
     with reporting_limits(source.name):
         head, is_old_mac = _head(source, encoding)
     separator, skip_records = find_separator(head, source.name)

@@ -50,8 +50,9 @@ def read_statistical_file(
     expected = match_names([*texts, *numbers], names)
     for name, column in zip(names, columns, strict=True):
         if read_as.is_cellwise:
-            # The declared labels decide, not those that the rows use.
+            # The declared labels and type decide, not the values that the rows have.
             column.used_labels, column.unlabelled = dict(column.variable.value_labels), set()
+            column.is_rounded, column.is_whole = column.variable.storage == "float", False
         if not read_as.codes:
             column.choose_labels(texts.get(expected.get(name, name), ()), is_number=expected.get(name) in numbers)
     # A label is stored once, but copied into every cell.

@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import struct
 
 import numpy as np
 import openpyxl
@@ -17,7 +18,7 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import parse_plan
-from node.tables import file_source
+from node.tables import TableError, file_source
 from node.tables.read_as import parse_read_as
 
 NAN = np.nan
@@ -85,6 +86,25 @@ def test_value_labels_do_not_depend_on_the_codes_in_use(tmp_path, codes):
 
     assert values(site_of(path, YES_NO))[0] == 0
     assert values(site_of(path, {"kind": "categorical", "levels": ("1", "2")}))[0] == 0
+
+
+@pytest.mark.parametrize("last", [1e6, 2e7])
+def test_a_large_stata_float_does_not_change_what_missing_codes_match(tmp_path, last):
+    header = struct.pack("<4Bhi81s18s", 114, 2, 1, 0, 1, 3, b"", b"01 Jan 2020 00:00")
+    variable = struct.pack("<B33s4x49s119x", 254, b"x", b"%9.0g")
+    (path := tmp_path / "rows.dta").write_bytes(header + variable + struct.pack("<3f", 0, 5, last))
+
+    # As a float, this code is 0.
+    np.testing.assert_array_equal(values(site_of(path, NUMBER | {"missing": ("1e-60",)})), [NAN, 5, last])
+
+
+def test_an_invalid_byte_does_not_change_the_encoding_of_other_rows(tmp_path):
+    (path := tmp_path / "rows.csv").write_bytes("n,x\na,✓\n".encode() + b"caf\xe9,x\n")
+    checkbox = YES_NO | {"checkbox": True}
+
+    with pytest.raises(TableError, match="--read-as encoding=cp1252"):
+        site_of(path, checkbox)
+    assert values(site_of(path, checkbox, "encoding=cp1252")).tolist() == [-1, 1]
 
 
 def test_stored_numbers_keep_their_decimal_point(tmp_path):

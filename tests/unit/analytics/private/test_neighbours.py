@@ -6,6 +6,9 @@ from fractions import Fraction
 from functools import cache
 
 import numpy as np
+import openpyxl
+import polars as pl
+import pyreadstat
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
@@ -36,7 +39,7 @@ COLUMNS = {
     "died": {"kind": "categorical", "levels": ("no", "yes")},
     "grade": {"kind": "categorical", "levels": ("4.1", "5", "6")},
     "smoker": {"kind": "categorical", "levels": ("no", "yes"), "checkbox": True},
-    "seen": {"kind": "numeric", "date": True},
+    "seen": {"kind": "numeric", "date": True, "missing": ("202007011200",)},
     "ratio": {"expression": "weight / age", "range": (0, 10)},
     "late": {"expression": 'seen > "2020-06-01"'},
 }
@@ -47,6 +50,7 @@ QUERIES = {
     "table1": lambda plan: Table1(variables=("age", "weight", "ratio", "grade", "late"), by="died"),
     "km": lambda plan: KaplanMeier(time="days", event="died", by="smoker"),
     "linear": lambda plan: glm_query("weight ~ age * smoker + log(days) + I(1 / age) + site", plan),
+    "power": lambda plan: glm_query("weight ~ ifelse(age == 61 & days == 250, NA^0 * 9, age > 50)", plan),
     "logistic": lambda plan: glm_query("died ~ I(age^2) + grade + exp(weight / 99) + late", plan, family="binomial"),
 }
 ODD = (
@@ -161,6 +165,57 @@ def test_one_unit_moves_each_sum_by_at_most_its_norm(tmp_path, kind, unit, first
     public, other = (sent(analysis, file, silent.encode(state))[0] for file in files)
     assert public == other
     assert public[0] == {"rows": 51 if unit else 301, "incomplete": (), "vetoes": {}, "problems": (), "levels": {}}
+
+
+def write_xlsx(table, path):
+    book = openpyxl.Workbook()
+    for row in (table.columns, *table.rows()):
+        book.active.append(row)
+    book.save(path)
+
+
+WRITERS = {
+    "parquet": pl.DataFrame.write_parquet,
+    "xlsx": write_xlsx,
+    "dta": pyreadstat.write_dta,
+    "sav": pyreadstat.write_sav,
+    "sas7bdat": pyreadstat.write_sas7bdat,
+    "xpt": pyreadstat.write_xport,
+}
+
+
+@pytest.mark.parametrize("suffix", WRITERS)
+@pytest.mark.parametrize(
+    ("others", "odd"),
+    [
+        (
+            [(row, 30 + row, 70, 99 * row, row % 2, 5, row % 2, (20200701, 202007011200)[row % 2]) for row in range(8)],
+            (0.5, 2e7, 1e17, -1e70, None),
+        ),
+        ([tuple(map(str, row)) for row in OTHERS[:8]], ("1,5", "4.10", "✓", "13/01/2020", "Total")),
+    ],
+    ids=["numbers", "texts"],
+)
+def test_a_row_adds_only_its_own_vector_in_other_formats(tmp_path, suffix, others, odd):
+    plan = analysis_of("count", None).plan
+    query = Table1(variables=("age", "weight", "days", "grade", "smoker", "late"), by="died", cost=plan.limit)
+    analysis = Analysis(plan, query, SITES, version=2)
+    silent = PrivateComputation(private_procedure_for(analysis), np.zeros)
+
+    def frame_of(rows):
+        schema = dict.fromkeys(NAMES, pl.String if isinstance(odd[0], str) else pl.Float64)
+        WRITERS[suffix](pl.DataFrame(rows, schema, orient="row"), path := tmp_path / f"rows.{suffix}")
+        return selected(analysis, path)
+
+    zeroed = frame_of(others)
+    states = list(rounds(analysis, zeroed))
+    for cell in odd:
+        row = tuple(own if name in ("id", "died") else cell for name, own in zip(NAMES, others[0], strict=True))
+        frames = frame_of([*others, row]), zeroed, frame_of([row])
+        assert [frame.rows for frame in frames] == [9, 8, 1]
+        for state, sums in states:
+            together, without, own = (np.concatenate(steps_in(silent.contribute(state, f), sums)) for f in frames)
+            assert (together - without == own).all(), cell
 
 
 @pytest.mark.parametrize("kind", QUERIES)
