@@ -6,19 +6,24 @@ Both publish a new card: the signed list of a member's public keys and addresses
 import hashlib
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
+from shlex import quote
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
 from node.api.session import Session, accepted, run_in_thread, warn_if_slow
-from node.app.admin.key_rotation import NextCard, change_addresses, rotate_keys
+from node.app.admin.key_rotation import NextCard, activate_keys, change_addresses, reset_keys, rotate_keys, store_keys
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Folder
+from node.app.folder.stored_keys import read_stored_keys, write_stored_keys
 from node.base.codec import decode, encode
 from node.base.types import Card, CardBody
 from node.edge.storage import KeyName, read_card, write_card
-from node.operator import DaemonUnreachable, Outcome
+from node.operator import DaemonUnreachable, Outcome, topics
 
 KINDS = ("organisation", "node", "tls", "data")
+AWAITS_BACKUP = "awaits-backup"
+"""The code of a rotation whose keys are stored, but not published yet."""
+CARD_NUMBER_MAX = 1 << 62
 
 
 class Key(TypedDict):
@@ -50,7 +55,10 @@ class Keys:
 
     Example::
 
-        await member.keys.rotate(["tls"])
+        outcome = await member.keys.rotate(["tls"])
+        if outcome.code == "awaits-backup":
+            ...  # back up the member's folder
+            await member.keys.activate()
         print((await member.keys.show())["tls_until_ms"])
     """
 
@@ -66,26 +74,59 @@ class Keys:
             )
         body = decode(Card, card).body
         keys = _rows(body, status["keys"])
-        return {"card": body.sequence, "tls_until_ms": body.tls_until_ms, "keys": keys, "notes": status["warnings"]}
+        notes = list(status["warnings"])
+        if stored := read_stored_keys(self._session.folder, body):
+            kinds = ", ".join(name.name.lower() for name in stored)
+            notes.append(f"new keys are stored ({kinds}): back up the member's folder, then run lepton keys activate")
+        return {"card": body.sequence, "tls_until_ms": body.tls_until_ms, "keys": keys, "notes": notes}
 
     async def rotate(
-        self, kinds: Collection[str], *, tls_days: int = TLS_DAYS, card_out: Path | None = None
+        self, kinds: Collection[str], *, tls_days: int = TLS_DAYS, card_out: Path | None = None, now: bool = False
     ) -> Outcome | NextCard:
         """Rotate keys and publish the new card. If interrupted, repeat the call to finish.
+
+        In a network of three members or fewer, losing the new keys would stop the ledger. There, this only stores
+        them, and the outcome has the code `awaits-backup`: back up the member's folder, then call `activate`.
 
         Args:
             kinds: Any of organisation, node, tls and data.
             tls_days: The validity of a new TLS certificate.
             card_out: Write the card to this file for another member to publish, instead of publishing it.
+            now: Don't wait for a backup, as after a theft. Keys that were stored earlier are not used.
 
         Returns:
             The outcome, or the new card if `card_out` is given.
         """
-        names = {KeyName[kind.upper()] for kind in kinds}
+        if not kinds or any(kind.lower() not in KINDS for kind in kinds):
+            raise InvalidArgument(f"cannot rotate {kinds!r}: pass a list with any of {', '.join(KINDS)}")
+        names = [KeyName[kind] for kind in dict.fromkeys(map(str.upper, kinds))]
         root = self._session.folder
-        return await self._renew(
+        if card_out is None and not now and await self._is_indispensable():
+            return await self._store(names, tls_days)
+        renewed = await self._renew(
             lambda card, passphrase: rotate_keys(root, names, card, passphrase, tls_days=tls_days), card_out
         )
+        when = "now" if card_out is None else "before you send the card"
+        self._session.say(f"Back up {root} {when}: earlier backups lack the new keys, so they cannot restore it.")
+        return renewed
+
+    async def activate(self) -> Outcome:
+        """Publish the keys that `rotate` has stored. Back up the member's folder first."""
+        root = self._session.folder
+        outcome = await self._renew(lambda card, passphrase: activate_keys(root, card, passphrase), None)
+        assert isinstance(outcome, Outcome), "the card was published"
+        write_stored_keys(root, read_stored_keys(root, (await self._card()).body))
+        return outcome
+
+    async def reset(self, *, after_card: int) -> Card:
+        """Replace all keys after a disk loss, and write `card.json` for the members to vote on with `network.replace`.
+
+        `after_card` is the number of this organisation's card on the ledger. The daemon must be stopped.
+        """
+        if not 1 <= after_card <= CARD_NUMBER_MAX:
+            raise InvalidArgument(f"{after_card} is not a card's number: a member finds it with lepton network members")
+        passphrase = self._passphrase()
+        return await run_in_thread(lambda: reset_keys(self._session.folder, after_card, passphrase))
 
     async def change_addresses(self, addresses: Sequence[str], *, card_out: Path | None = None) -> Outcome | NextCard:
         """Publish this member's addresses (`host:port`, preferred first). `card_out` works as in `rotate`."""
@@ -100,6 +141,24 @@ class Keys:
         """Publish the newer card of an organisation that can no longer connect with its old keys."""
         newer = read_card(Path(card))
         return accepted(await warn_if_slow(self._session.client.present(encode(newer)), self._session.say))
+
+    async def _is_indispensable(self) -> bool:
+        """Whether the other members are no quorum, so that they could not vote to replace lost keys."""
+        network = await self._session.client.query(topics.MEMBERSHIP)
+        voters = {member["org"] for member in network["members"] if member["votes"]}
+        return len(voters - {self._session.settings.org}) < network["quorum"]
+
+    async def _store(self, names: Collection[KeyName], tls_days: int) -> Outcome:
+        root, passphrase, card = self._session.folder, self._passphrase(), await self._card()
+        await run_in_thread(lambda: store_keys(root, names, card, passphrase, tls_days=tls_days))
+        # Commands encrypt the vault with the newest data key in the folder, so the daemon needs it at once.
+        await self._session.client.take_keys(passphrase)
+        reason = (
+            "The new keys are stored, but not active yet: this network tolerates no failure, so losing them would stop "
+            f"its ledger. Back up {root}, then run: lepton --dir {quote(str(root))} keys activate"
+        )
+        self._session.say(reason)
+        return Outcome(b"", final=False, height=0, accepted=False, code=AWAITS_BACKUP, reason=reason)
 
     async def _renew(self, make_card: Callable[[Card, str], NextCard], card_out: Path | None) -> Outcome | NextCard:
         passphrase, client = self._passphrase(), self._session.client

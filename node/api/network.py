@@ -16,7 +16,6 @@ from node.app.folder.creation import create_solo_network
 from node.base.codec import decode
 from node.base.types import Digest, Height, Parameters, PublicKey, is_cel_version
 from node.common.versions import installed_cel_version
-from node.edge.storage import read_card
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from node.ledger.contracts.about import ABOUT_SINCE
@@ -143,8 +142,8 @@ class Network:
         return await self._vote(membership.Revoke(parse_org(org), PublicKey(raw)))
 
     async def replace(self, card: Path | str) -> Vote:
-        """Vote to replace the card of a member whose organisation key was lost or stolen."""
-        return await self._vote(membership.Replace(read_card(Path(card))))
+        """Vote to replace the card of a member whose keys were lost or stolen. `card` is as in `admit`."""
+        return await self._vote(membership.Replace(card_named(self._session, card)))
 
     async def adopt(self, cel_version: str, *, from_height: int) -> Vote:
         """Vote to evaluate contracts with another version of CEL from a height on."""

@@ -10,9 +10,11 @@ from typing import Annotated
 import typer
 
 from node.api import Outcome
+from node.api.keys import AWAITS_BACKUP, CARD_NUMBER_MAX
 from node.app.admin.key_rotation import NextCard
 from node.app.folder.creation import TLS_DAYS, member_passphrase
-from node.app.folder.settings import Settings, read_settings
+from node.app.folder.settings import Folder, Settings, read_settings
+from node.app.formats.invites import code_of
 from node.cli.basics import CommandError, Json, print_json, print_table, print_text
 from node.cli.common import (
     call_member,
@@ -24,7 +26,7 @@ from node.cli.common import (
 )
 from node.cli.join import send_card
 from node.common.units import counted
-from node.edge.storage import change_passphrase, read_card, read_passphrase
+from node.edge.storage import change_passphrase, read_card, read_passphrase, readable_card
 
 commands = typer.Typer(no_args_is_help=True, help="Manage this member's keys, addresses and passphrase.")
 
@@ -72,9 +74,15 @@ def rotate(
         int, typer.Option(min=1, max=3_650, help="A new TLS certificate's lifetime in days.")
     ] = TLS_DAYS,
     card_out: CardOut = None,
+    now: Annotated[
+        bool, typer.Option("--now", help="Don't wait for a backup, as after a theft. Discards stored keys.")
+    ] = False,
     json: Json = False,
 ) -> None:
     """Rotate keys without restarting the daemon.
+
+    In a network of three members or fewer, losing the new keys would stop the ledger. There, this command only stores
+    them: back up the member's folder, then run `lepton keys activate`.
 
     If the command is interrupted, run it again to finish. If several keys were revoked, rotate them together: a card
     that still contains a revoked key is rejected.
@@ -83,10 +91,54 @@ def rotate(
     """
     kinds = [kind.value for kind in keys]
     renewed = call_member(
-        context.obj, lambda member: member.keys.rotate(kinds, tls_days=tls_days, card_out=card_out), json=json
+        context.obj, lambda member: member.keys.rotate(kinds, tls_days=tls_days, card_out=card_out, now=now), json=json
     )
     done = f"Rotated the {', '.join(kinds)} {'key' if len(kinds) == 1 else 'keys'} and published the new card."
+    if isinstance(renewed, Outcome) and renewed.code == AWAITS_BACKUP:
+        done = "Nothing was published. If a key was stolen, don't wait: repeat this command with --now."
     _print_new_card(renewed, card_out, as_json=json, done=done)
+
+
+@commands.command()
+def activate(context: typer.Context, json: Json = False) -> None:
+    """Publish the keys that a rotation has stored.
+
+    Back up the member's folder first. See docs/members.md#keys.
+
+    Example: lepton keys activate
+    """
+    done = "Published the new card. Only backups that were made after the keys were stored can restore this member."
+    publish(context.obj, lambda member: member.keys.activate(), json=json, done=done)
+
+
+@commands.command()
+def reset(
+    context: typer.Context,
+    after_card: Annotated[
+        int,
+        typer.Option(
+            min=1,
+            max=CARD_NUMBER_MAX,
+            help="Your card's number on the ledger, from a member's `lepton network members`.",
+        ),
+    ],
+    json: Json = False,
+) -> None:
+    """Replace all keys after a disk loss, keeping your name.
+
+    Run it in a new folder, or in a restored one that lacks the current keys. The other members then vote for the new
+    card.json. See docs/operations.md#replace-a-member-that-lost-its-keys.
+
+    Example: lepton keys reset --after-card 1
+    """
+    card = call_member(context.obj, lambda member: member.keys.reset(after_card=after_card))
+    file, code = Folder(context.obj.dir).card, code_of(card.body.organisation_key)
+    if json:
+        print_json({**readable_card(card), "file": str(file), "code": code})
+        return
+    print_text(f"Card {card.body.sequence} of {card.body.org} is in {file}. Back up the folder, and send the card.")
+    print_text(f"Give the members your verification code, for example by phone: {code}")
+    print_text("They vote with: lepton network replace card.json")
 
 
 @commands.command(name="passphrase")

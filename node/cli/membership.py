@@ -120,12 +120,14 @@ def revoke(
 
 def replace(
     context: typer.Context,
-    card: Annotated[Path, typer.Argument(help="The member's new card file.")],
+    card: Annotated[Path, typer.Argument(help="The member's new card file, or its name if it has applied.")],
     json: Json = False,
 ) -> None:
-    """Vote to replace a lost or stolen organisation key.
+    """Vote to replace a member's lost or stolen keys.
 
-    The member creates the new card with `lepton keys rotate organisation --card-out FILE`.
+    The member creates the new card with `lepton keys reset` after a disk loss, and otherwise with `lepton keys rotate
+    organisation --card-out FILE`. First verify its code or organisation key over another channel, such as a phone call:
+    the card's holder gets all of the member's rights.
 
     Example: lepton network replace south-2.json
     """
@@ -235,11 +237,18 @@ def members(context: typer.Context, json: Json = False) -> None:
         print_json(membership)
         return
     rows = [
-        (m["org"], m["state"], m["since"], m["node_key"][:16], m["tls_until"] + (" (expired)" if m["tls_over"] else ""))
+        (
+            m["org"],
+            m["state"],
+            m["since"],
+            m["sequence"],
+            m["node_key"][:16],
+            m["tls_until"] + (" (expired)" if m["tls_over"] else ""),
+        )
         for m in membership["members"]
     ]
     title = f"Members at height {membership['height']}, quorum {membership['quorum']}"
-    print_table(title, ["organisation", "state", "since height", "node key", "TLS expiry"], rows)
+    print_table(title, ["organisation", "state", "since height", "card", "node key", "TLS expiry"], rows)
     if contacts := [(m["org"], m["contact"]) for m in membership["members"] if m.get("contact")]:
         print_table("Contacts", ["organisation", "contact"], contacts)
     _print_motions(membership)

@@ -11,8 +11,9 @@ from node.app.folder.creation import draft_network, install_network, keep_peers,
 from node.app.folder.settings import Folder
 from node.base.types import Parameters, chain_id
 from node.cli import join, membership
-from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_table, print_text, sanitize
+from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
+from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
 from node.common.units import counted
 from node.common.versions import installed_cel_version
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
@@ -57,6 +58,7 @@ def found(
         print_text(f"Founded network {name}, chain {chain.hex()}.")
         print_text(f"Start the daemon: lepton --dir {context.obj.dir} run")
         print_text(f"Then invite others: lepton --dir {context.obj.dir} network invite")
+        _warn_if_fragile(1)
         return
     if out is None:
         raise CommandError("a joint founding needs --out FILE, the genesis file for the founders to sign")
@@ -68,6 +70,7 @@ def found(
         out.unlink()
         raise
     _print_signatures(signed, out)
+    _warn_if_fragile(len(cards))
 
 
 def sign(context: typer.Context, genesis: GenesisFile) -> None:
@@ -139,6 +142,11 @@ def show(genesis: GenesisFile, json: Json = False) -> None:
     print_table("Parameters (permanent)", ["parameter", "value", ""], parameter_rows)
 
 
+def _warn_if_fragile(members: int) -> None:
+    if members < FAULT_TOLERANT_MEMBERS_MIN:
+        print_note(f"Warning: {no_tolerance(members)}. To prevent that, {FOURTH_MEMBER}")
+
+
 def _print_signatures(draft: GenesisDraft, path: Path) -> None:
     if draft.missing:
         print_text(f"Signed {path}. Waiting for: {', '.join(draft.missing)}.")
@@ -160,7 +168,7 @@ _PANELS: dict[str, tuple[Callable[..., None], ...]] = {
         membership.leave,
     ),
     "Tell the others": (membership.contact,),
-    "Compromised keys": (membership.revoke, membership.replace),
+    "Lost or stolen keys": (membership.revoke, membership.replace),
     "Upgrade": (membership.upgrade, membership.adopt),
     "Set up without an invite": (show, sign, install, membership.apply),
 }

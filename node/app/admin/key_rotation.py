@@ -4,13 +4,17 @@ A new key is written to disk, encrypted, before a card names it. An interrupted 
 it reuses the existing key and takes the sequence number from the card on the ledger.
 """
 
+import hashlib
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import assert_never
 
-from node.app.folder.settings import SettingsError
+from node.app.folder.creation import TLS_DAYS
+from node.app.folder.lock import exclusive_lock
+from node.app.folder.settings import Folder, SettingsError
+from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, write_stored_keys
 from node.base.crypto import Ed25519Signer
 from node.base.types import Card, CardBody, PublicKey, Signature, endorsement_signing_bytes
 from node.common.timestamps import DAY_MS
@@ -20,8 +24,13 @@ from node.edge.storage import (
     check_own_addresses,
     create_next_key,
     load_organisation_key,
+    read_card,
     sign_card,
+    write_card,
 )
+from node.edge.storage.identity import create_key
+from node.edge.storage.keyring import GENERATIONS_MAX, HeldKey, load_data_keys, open_key
+from node.edge.storage.keys import generations, key_path
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,21 +48,115 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
     """The card that follows `card`, the newest on the ledger, with new keys. Raises `FileError`, `OSError`.
 
     `names` must include all revoked keys, because the ledger accepts no card with a revoked key. `tls_days` is the
-    lifetime of a new TLS certificate.
+    lifetime of a new TLS certificate. Keys from `store_keys` are discarded, because a thief may have them too.
     """
     old = card.body
     # Loaded first, so that no key is created if the card cannot be signed.
-    organisation = None
+    organisation = _organisation_key(root, names, old, passphrase)
+    stored = read_stored_keys(root, old)
+    keys = {}
+    for name in names:
+        if name in stored and stored[name].generation in generations(root, name)[-1:]:
+            _require_room(root, name, old, passphrase)
+            keys[name] = create_key(root, name, old.org, passphrase, generation=stored[name].generation + 1)
+        else:
+            keys[name] = create_next_key(root, name, old.org, passphrase, public_key(old, name))
+    write_stored_keys(root, {name: key for name, key in stored.items() if name not in names})
+    return _next_card(old, keys, organisation, tls_days)
+
+
+def store_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: str, *, tls_days: int) -> None:
+    """Create new keys for `activate_keys`, besides those that are already stored. Raises `FileError`, `OSError`."""
+    old = card.body
+    _organisation_key(root, names, old, passphrase)
+    stored = read_stored_keys(root, old)
+    for name in names:
+        key = create_next_key(root, name, old.org, passphrase, public_key(old, name))
+        stored[name] = StoredKey(key.generation, hashlib.sha256(key.public).hexdigest(), tls_days)
+    write_stored_keys(root, stored)
+
+
+def activate_keys(root: Path, card: Card, passphrase: str) -> NextCard:
+    """The card that follows `card`, with the stored keys. It creates no key, which the backup would lack.
+
+    Raises `SettingsError`, `FileError`.
+    """
+    stored = read_stored_keys(root, card.body)
+    if not stored:
+        raise SettingsError("no new keys are waiting: check with lepton keys show, or run lepton keys rotate first")
+    keys = {name: open_key(root, name, passphrase, key.generation) for name, key in stored.items()}
+    for name, key in keys.items():
+        if hashlib.sha256(key.public).hexdigest() != stored[name].sha256:
+            path = key_path(root, name, key.generation)
+            raise SettingsError(f"{path} is not the key that was stored: repeat lepton keys rotate, and the backup")
+    tls_days = stored[KeyName.TLS].tls_days if KeyName.TLS in stored else TLS_DAYS
+    return _next_card(card.body, keys, _organisation_key(root, keys, card.body, passphrase), tls_days)
+
+
+def reset_keys(root: Path, after_card: int, passphrase: str) -> Card:
+    """Write a `card.json` with four new keys, which follows the ledger's card with the number `after_card`.
+
+    Repeating it changes nothing, since the members may be voting on that card. Raises `SettingsError` while the daemon
+    runs, `FileError`, `OSError`.
+    """
+    folder = Folder(root)
+    with exclusive_lock(folder):
+        card = read_card(folder.card)
+        if card.body.sequence == after_card + 1:
+            return card
+        # New key files must have the same passphrase as the old ones.
+        load_data_keys(root, passphrase)
+        keys = {
+            name: create_key(root, name, card.body.org, passphrase, generation=max([0, *generations(root, name)]) + 1)
+            for name in KeyName
+        }
+        write_stored_keys(root, {})
+        card = _next_card(replace(card.body, sequence=after_card), keys, None, TLS_DAYS).card
+        write_card(folder.card, card)
+        return card
+
+
+def change_addresses(root: Path, card: Card, passphrase: str, addresses: Sequence[str]) -> NextCard:
+    """The card that follows `card`, the newest on the ledger, with these addresses.
+
+    Raises `SettingsError`, `FileError`.
+    """
     try:
-        organisation = load_organisation_key(root, passphrase, old.organisation_key)
+        check_own_addresses(tuple(addresses))
+    except ValueError as error:
+        raise SettingsError(str(error)) from error
+    organisation = load_organisation_key(root, passphrase, card.body.organisation_key)
+    body = replace(card.body, sequence=card.body.sequence + 1, addresses=tuple(addresses))
+    return NextCard(sign_card(organisation, body), None, has_new_organisation_key=False)
+
+
+def _organisation_key(root: Path, names: Collection[KeyName], old: CardBody, passphrase: str) -> Ed25519Signer | None:
+    try:
+        return load_organisation_key(root, passphrase, old.organisation_key)
     except FileMissing:
         # The key was lost, or an attacker has replaced it on the ledger. The members must vote for a new one.
         if KeyName.ORGANISATION not in names:
             raise
+        return None
+
+
+def _require_room(root: Path, name: KeyName, old: CardBody, passphrase: str) -> None:
+    """The daemon loads only the newest node and TLS keys, and the active one must stay among them."""
+    loaded = generations(root, name)[-GENERATIONS_MAX:]
+    is_full = name in (KeyName.NODE, KeyName.TLS) and len(loaded) == GENERATIONS_MAX
+    if is_full and open_key(root, name, passphrase, loaded[0]).public == public_key(old, name):
+        raise SettingsError(
+            f"too many {name.name.lower()} keys were never published: run lepton keys activate, and then repeat this "
+            f"command. If that fails, move {key_path(root, name, loaded[1])} out of the folder instead"
+        )
+
+
+def _next_card(
+    old: CardBody, keys: Mapping[KeyName, HeldKey], organisation: Ed25519Signer | None, tls_days: int
+) -> NextCard:
     signer = organisation
     body = replace(old, sequence=old.sequence + 1)
-    for name in names:
-        key = create_next_key(root, name, old.org, passphrase, _public_key(old, name))
+    for name, key in keys.items():
         match name:
             case KeyName.NODE:
                 body = replace(body, node_key=PublicKey(key.public))
@@ -73,32 +176,3 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
     if has_new_organisation_key and organisation is not None:
         endorsement = Signature(organisation.sign(endorsement_signing_bytes(body)))
     return NextCard(sign_card(signer, body), endorsement, has_new_organisation_key)
-
-
-def change_addresses(root: Path, card: Card, passphrase: str, addresses: Sequence[str]) -> NextCard:
-    """The card that follows `card`, the newest on the ledger, with these addresses.
-
-    Raises `SettingsError`, `FileError`.
-    """
-    try:
-        check_own_addresses(tuple(addresses))
-    except ValueError as error:
-        raise SettingsError(str(error)) from error
-    organisation = load_organisation_key(root, passphrase, card.body.organisation_key)
-    body = replace(card.body, sequence=card.body.sequence + 1, addresses=tuple(addresses))
-    return NextCard(sign_card(organisation, body), None, has_new_organisation_key=False)
-
-
-def _public_key(body: CardBody, name: KeyName) -> bytes:
-    """The card's public key, or certificate, of this kind."""
-    match name:
-        case KeyName.NODE:
-            return body.node_key
-        case KeyName.DATA:
-            return body.data_key
-        case KeyName.TLS:
-            return body.tls_certificate
-        case KeyName.ORGANISATION:
-            return body.organisation_key
-        case _:
-            assert_never(name)

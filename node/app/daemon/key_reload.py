@@ -52,7 +52,7 @@ class Renewable(Protocol):
     """A server that uses this member's TLS keys and can switch to new ones."""
 
     def renew(self, tls: Sequence[TlsKey]) -> None:
-        """Use these keys, newest first, for new connections."""
+        """Use these keys, the preferred one first, for new connections."""
         ...
 
 
@@ -83,6 +83,8 @@ class Renewal(Capability):
         self._warned_s: float | None = None
         self._organisation_key: PublicKey | None = None
         """The organisation key on the folder's card at the start, or on a card that was published here since."""
+        self._epoch = membership.epoch(self._membership)
+        self._served = self.tls_keys
 
     def add_server(self, server: Renewable) -> None:
         """Also give new TLS keys to this server."""
@@ -95,6 +97,10 @@ class Renewal(Capability):
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Wake callers that are waiting for a key to take effect, and log any warnings that are due."""
         self._block.set()
+        if (epoch := membership.epoch(self._membership)) != self._epoch:
+            self._epoch = epoch
+            if self.tls_keys != self._served:
+                self._renew_servers()
         self.warn()
 
     def warn(self) -> None:
@@ -136,8 +142,16 @@ class Renewal(Capability):
 
     @property
     def tls_keys(self) -> list[TlsKey]:
-        """The TLS keys, newest first."""
-        return [TlsKey(secret.key_pem, secret.certificate) for secret in self._holders.keys.tls]
+        """The TLS keys, newest first, but beginning with that on the ledger: invites name its certificate."""
+        card = self.card()
+        published = None if card is None else card.body.tls_certificate
+        keys = [TlsKey(secret.key_pem, secret.certificate) for secret in self._holders.keys.tls]
+        return sorted(keys, key=lambda key: key.certificate != published)
+
+    def _renew_servers(self) -> None:
+        self._served = self.tls_keys
+        for server in self._holders.tls_servers:
+            server.renew(self._served)
 
     async def take_keys(self, passphrase: str) -> list[str]:
         """Load new key files from the member's folder and return their names. Raises `OperatorRefusal`."""
@@ -151,8 +165,7 @@ class Renewal(Capability):
         if holders.keys.data[0] != data_before:
             holders.sealer.renew(holders.keys.data[0])
         if any(key.name is KeyName.TLS for key in new_keys):
-            for server in holders.tls_servers:
-                server.renew(self.tls_keys)
+            self._renew_servers()
         names = [f"{key.name.name.lower()} {key.generation}" for key in new_keys]
         self._log.info("keys loaded", keys=names)
         return names

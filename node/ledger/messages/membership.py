@@ -22,7 +22,8 @@ MEMBERSHIP_MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         },
         "already-admitted": {
             "The organisation is in the network; it presents new cards itself.": (
-                "The organisation has already been admitted. It can publish a new card without a vote."
+                "The organisation has already been admitted. It can publish a new card without a vote. If it has lost "
+                "its keys, vote for its new card with: lepton network replace"
             )
         },
         "not-a-member": {
@@ -79,7 +80,8 @@ MEMBERSHIP_MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         },
         "old-card": {
             "The ledger has card {n} of it; number the new one higher.": (
-                "The ledger already has this organisation's card number {n}. A new card needs a higher number."
+                "The ledger already has this organisation's card number {n}, so this card is in force or outdated. If "
+                "the organisation has lost its keys, it makes a newer one with: lepton keys reset --after-card {n}"
             )
         },
         "bad-card": {
@@ -89,7 +91,8 @@ MEMBERSHIP_MESSAGES: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         },
         "not-endorsed": {
             "A new organisation key needs the old one's signature, or a motion.": (
-                "A new organisation key must be signed with the old key, or approved by a vote of the members."
+                "A new organisation key must be signed with the old key, or the members must vote for the card with: "
+                "lepton network replace"
             )
         },
         "rotation-waits": {

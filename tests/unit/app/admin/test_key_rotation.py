@@ -1,16 +1,20 @@
 """The next card: a new key or new addresses, signed by the key that the ledger names, and taken up when interrupted."""
 
+import time
 from dataclasses import replace
 
 import pytest
 
-from node.app.admin.key_rotation import change_addresses, rotate_keys
+from node.app.admin.key_rotation import activate_keys, change_addresses, reset_keys, rotate_keys, store_keys
 from node.app.folder.creation import create_member
+from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
+from node.app.folder.stored_keys import read_stored_keys
 from node.base.crypto import Ed25519Signer, verify
 from node.base.types import OrgId, PublicKey, card_signing_bytes, endorsement_signing_bytes
-from node.edge.storage import KeyName, create_keys, sign_card, write_card
-from node.edge.storage.errors import FileMissing, WrongPassphrase
+from node.common.timestamps import DAY_MS
+from node.edge.storage import KeyName, create_keys, read_card, sign_card, write_card
+from node.edge.storage.errors import FileDamaged, FileMissing, WrongPassphrase
 from node.edge.storage.identity import check_card
 from node.edge.storage.keys import generations, key_path
 from node.ledger.contracts.membership import keys_of
@@ -135,3 +139,81 @@ def test_where_a_machine_listens_is_not_told_to_others_as_where_to_dial(member, 
         )
 
     assert not Folder(tmp_path / "new").settings.exists()
+
+
+def key_files(root):
+    return {path.name: path.read_bytes() for path in (root / "keys").glob("*.key")}
+
+
+def test_activation_publishes_all_stored_keys_and_creates_none(member):
+    root, card = member
+    store_keys(root, [KeyName.NODE, KeyName.TLS], card, PASSPHRASE, tls_days=10)
+    store_keys(root, [KeyName.NODE, KeyName.DATA, KeyName.ORGANISATION], card, PASSPHRASE, tls_days=99)
+    backed_up = key_files(root)
+    moved = change_addresses(root, card, PASSPHRASE, ["b.example:7400"]).card
+
+    following = activate_keys(root, moved, PASSPHRASE)
+
+    new = following.card.body
+    assert key_files(root) == backed_up
+    assert len(backed_up) == 8
+    assert not set(keys_of(new)) & set(keys_of(card.body))
+    assert (new.sequence, new.addresses) == (3, ("b.example:7400",))
+    assert round((new.tls_until_ms - time.time() * 1_000) / DAY_MS) == 10
+    assert verify(card.body.organisation_key, endorsement_signing_bytes(new), following.endorsement)
+    # As in a restored backup, the record is still there.
+    with pytest.raises(SettingsError, match="no new keys are waiting"):
+        activate_keys(root, following.card, PASSPHRASE)
+
+
+def test_an_immediate_rotation_never_publishes_a_stored_key_which_a_thief_may_have(member):
+    root, card = member
+    store_keys(root, [KeyName.NODE, KeyName.DATA], card, PASSPHRASE, tls_days=10)
+    stolen = activate_keys(root, card, PASSPHRASE).card.body
+
+    first, repeated = (rotate_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10).card for _ in range(2))
+
+    assert first.body.node_key not in (card.body.node_key, stolen.node_key)
+    assert repeated == first
+    assert list(read_stored_keys(root, first.body)) == [KeyName.DATA]
+
+
+def test_unpublished_keys_never_displace_the_active_one_from_those_that_the_daemon_loads(member):
+    root, card = member
+    store_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10)
+    rotate_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10)
+    store_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10)
+
+    with pytest.raises(SettingsError, match="too many node keys"):
+        rotate_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10)
+    assert generations(root, KeyName.NODE) == [1, 2, 3]
+
+
+def test_activation_refuses_a_key_that_the_backup_cannot_have(member):
+    root, card = member
+    store_keys(root, [KeyName.NODE], card, PASSPHRASE, tls_days=10)
+    key_path(root, KeyName.NODE, 2).write_bytes(key_path(root, KeyName.NODE).read_bytes())
+
+    with pytest.raises(SettingsError, match="not the key that was stored"):
+        activate_keys(root, card, PASSPHRASE)
+    (root / "keys" / "stored.json").write_text('{"node": 2}')
+    with pytest.raises(FileDamaged, match="delete it"):
+        activate_keys(root, card, PASSPHRASE)
+
+
+def test_a_reset_writes_a_later_card_with_new_keys_once_and_keeps_the_old_files(member):
+    root, card = member
+    write_card(Folder(root).card, card)
+    before = key_files(root)
+    with pytest.raises(WrongPassphrase):
+        reset_keys(root, 7, "another passphrase")
+    with exclusive_lock(Folder(root)), pytest.raises(SettingsError, match="stop it first"):
+        reset_keys(root, 7, PASSPHRASE)
+
+    new = reset_keys(root, 7, PASSPHRASE)
+
+    assert new.body.sequence == 8
+    assert not set(keys_of(new.body)) & set(keys_of(card.body))
+    assert reset_keys(root, 7, PASSPHRASE) == new == read_card(Folder(root).card)
+    assert before.items() < key_files(root).items()
+    assert len(key_files(root)) == 8

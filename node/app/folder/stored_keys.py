@@ -1,0 +1,72 @@
+"""The record of new keys that wait for a backup before they are published."""
+
+import hashlib
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import assert_never
+
+from node.base.documents import read_object
+from node.base.types import CardBody
+from node.edge.storage import PRIVATE_MODE, FileDamaged, KeyName, write_atomically
+from node.edge.storage.keys import KEYS_FOLDER
+
+
+@dataclass(frozen=True, slots=True)
+class StoredKey:
+    """A key file that `lepton keys activate` publishes."""
+
+    generation: int
+    sha256: str
+    """Of the public key or certificate. It shows without the passphrase whether a card has this key."""
+    tls_days: int
+    """A certificate's lifetime from its activation."""
+
+
+def public_key(body: CardBody, name: KeyName) -> bytes:
+    """The card's public key, or certificate, of this kind."""
+    match name:
+        case KeyName.NODE:
+            return body.node_key
+        case KeyName.DATA:
+            return body.data_key
+        case KeyName.TLS:
+            return body.tls_certificate
+        case KeyName.ORGANISATION:
+            return body.organisation_key
+        case _:
+            assert_never(name)
+
+
+def read_stored_keys(root: Path, current: CardBody) -> dict[KeyName, StoredKey]:
+    """The stored keys that the newest card lacks: a restored record also has active ones. Raises `FileDamaged`."""
+    try:
+        content = read_object(_path(root).read_bytes())
+        stored = {
+            KeyName[kind.upper()]: StoredKey(int(key["generation"]), str(key["sha256"]), int(key["tls_days"]))
+            for kind, key in content.items()
+        }
+    except FileNotFoundError:
+        return {}
+    except (KeyError, TypeError, ValueError) as error:
+        raise FileDamaged(f"{_path(root)} is damaged: delete it, and repeat lepton keys rotate") from error
+    return {
+        name: key for name, key in stored.items() if key.sha256 != hashlib.sha256(public_key(current, name)).hexdigest()
+    }
+
+
+def write_stored_keys(root: Path, stored: Mapping[KeyName, StoredKey]) -> None:
+    """Replace the record. Raises `OSError`."""
+    if not stored:
+        _path(root).unlink(missing_ok=True)
+        return
+    content = {
+        name.name.lower(): {"generation": key.generation, "sha256": key.sha256, "tls_days": key.tls_days}
+        for name, key in stored.items()
+    }
+    write_atomically(_path(root), json.dumps(content, sort_keys=True).encode(), mode=PRIVATE_MODE)
+
+
+def _path(root: Path) -> Path:
+    return root / KEYS_FOLDER / "stored.json"
