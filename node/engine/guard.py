@@ -193,7 +193,7 @@ class Guard:
         """Record a new connection, whose cost no rate limit covers. Returns the ban if it triggers one."""
         if peer not in self._records:
             self._new_record(peer)
-        return self._penalise(peer, LINK_SCORE, "reconnects too often", now_ms)
+        return self._penalise(peer, LINK_SCORE, "reconnects too often", now_ms, is_fault=False)
 
     def conduct(self, peer: OrgId) -> Conduct | None:
         """The peer's statistics; None if it has no faults or dropped messages."""
@@ -203,7 +203,7 @@ class Guard:
         dropped = {_NAMES[kind]: count for kind, count in sorted(record.dropped.items())}
         return Conduct(dropped, record.faults, record.cuts_total, record.last_reason)
 
-    def _penalise(self, peer: OrgId, score: float, reason: str, now_ms: int) -> Cut | None:
+    def _penalise(self, peer: OrgId, score: float, reason: str, now_ms: int, *, is_fault: bool = True) -> Cut | None:
         record = self._records[peer]
         if record.cut_until_ms > now_ms:
             # Messages that were in flight when the ban started do not extend it.
@@ -211,7 +211,9 @@ class Guard:
         forgiven = (now_ms - record.scored_ms) * FORGIVEN_PER_S / 1000
         record.score = max(0.0, record.score - forgiven) + score
         record.scored_ms = now_ms
-        record.last_reason = reason
+        # An ordinary reconnection must not be shown as the reason for earlier faults.
+        if is_fault or record.score >= SCORE_MAX:
+            record.last_reason = reason
         if record.score < SCORE_MAX:
             return None
         if now_ms - record.cut_until_ms > CUTS_FORGIVEN_MS:

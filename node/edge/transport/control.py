@@ -63,7 +63,7 @@ class ControlSession(Session):
             raise ProtocolViolation(
                 f"messages of {size} bytes in one frame exceed the limit of {CONTROL_MESSAGE_BYTES_MAX}"
             )
-        self._clock.heard(messages.sent_ms, wall_ms=wall_ms(), mono_s=time.monotonic())
+        self._clock.heard(messages.sent_ms, mono_s=time.monotonic())
         for body in bodies:
             if self._closing.done():
                 # An earlier message in this frame made us close the link.

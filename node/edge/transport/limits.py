@@ -87,6 +87,8 @@ CONNECTION_IDLE_MS = 5_000
 REFUSALS_LOGGED_PER_S = 1.0
 REFUSALS_LOGGED_AT_ONCE = 20
 """Rate and burst of logged refusals per kind. The rest are only counted, so that clients cannot fill the disk."""
+HANDSHAKES_LOGGED_PER_S = 1 / 600
+"""Failed handshakes are routine: an applicant's daemon causes one a second until it is admitted."""
 
 DNS_TIMEOUT_S = 45.0
 """By default, glibc waits 5 s for each silent name server, and may do so again for each search domain."""

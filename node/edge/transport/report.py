@@ -11,7 +11,7 @@ import structlog
 from node.base.ports import LinkError
 from node.base.types import OrgId
 from node.edge.transport.errors import NoCommonVersion, PeerTooSlow, ProtocolViolation
-from node.edge.transport.limits import REFUSALS_LOGGED_AT_ONCE, REFUSALS_LOGGED_PER_S
+from node.edge.transport.limits import HANDSHAKES_LOGGED_PER_S, REFUSALS_LOGGED_AT_ONCE, REFUSALS_LOGGED_PER_S
 from node.edge.transport.rate_limiter import RateLimiter
 from node.edge.transport.stats import Flow, PeerStats
 
@@ -83,6 +83,7 @@ class RefusalReport:
         self._logged = {
             kind: RateLimiter(REFUSALS_LOGGED_PER_S, REFUSALS_LOGGED_AT_ONCE, time.monotonic) for kind in RefusalKind
         }
+        self._logged[RefusalKind.HANDSHAKE] = RateLimiter(HANDSHAKES_LOGGED_PER_S, 1, time.monotonic)
         self._suppressed: Counter[RefusalKind] = Counter()
         self._peers: dict[OrgId, PeerStats] = {}
 
@@ -100,7 +101,8 @@ class RefusalReport:
         if not self._logged[refusal.kind].allows():
             self._suppressed[refusal.kind] += 1
             return
-        self._log.warning(
+        emit = self._log.info if refusal.kind is RefusalKind.HANDSHAKE else self._log.warning
+        emit(
             "refused",
             kind=refusal.kind.value,
             claimed=refusal.claimed,

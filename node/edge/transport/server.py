@@ -240,5 +240,5 @@ class HandshakeWatch:
 
     def _never_called(self) -> None:
         self._waiting.popleft()
-        reason = "a connection failed the TLS handshake or made no call; reachability checks also cause this"
+        reason = "a connection failed the TLS handshake or made no call; applicants and port checks cause this"
         self._report.refuse(Refusal(RefusalKind.HANDSHAKE, None, None, reason))

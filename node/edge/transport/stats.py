@@ -12,27 +12,27 @@ class PeerClock:
 
     If a frame was sent at s by the peer's clock and received at r by ours, the peer is ahead by s - r plus the frame's
     delay, so at least by s - r. The frame with the smallest delay gives the best estimate. Only the last two periods
-    count, so that corrections of a clock are noticed.
+    count, so that corrections of a clock are noticed. Times of receipt are monotonic, so that a jump of our own clock
+    changes the estimates for all peers at once, and does not look like one peer's error.
     """
 
     def __init__(self) -> None:
         self._best: deque[tuple[float, int]] = deque(maxlen=2)
         """(beginning of the period, greatest s - r in it)"""
 
-    def heard(self, sent_ms: int, *, wall_ms: int, mono_s: float) -> None:
+    def heard(self, sent_ms: int, *, mono_s: float) -> None:
         """Record a received frame. `sent_ms` is 0 if the peer did not set it."""
         if not sent_ms:
             return
-        ahead_ms = sent_ms - wall_ms
+        ahead_ms = sent_ms - round(mono_s * 1_000)
         if not self._best or mono_s - self._best[-1][0] >= CLOCK_WINDOW_S:
             self._best.append((mono_s, ahead_ms))
         elif ahead_ms > self._best[-1][1]:
             self._best[-1] = (self._best[-1][0], ahead_ms)
 
-    @property
-    def ahead_ms(self) -> int | None:
-        """A lower bound on how far the peer's clock is ahead of ours; None before the first frame."""
-        return max((ahead for _, ahead in self._best), default=None)
+    def ahead_ms(self, *, wall_ms: int, mono_s: float) -> int | None:
+        """A lower bound on how far the peer's clock is ahead of ours now; None before the first frame."""
+        return max((ahead + round(mono_s * 1_000) - wall_ms for _, ahead in self._best), default=None)
 
 
 @dataclass(slots=True)

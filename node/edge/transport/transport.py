@@ -26,7 +26,7 @@ from node.edge.transport.limits import (
 )
 from node.edge.transport.liveness import watch_peer
 from node.edge.transport.proxy import Proxy
-from node.edge.transport.report import OnRefused, Purpose, RefusalKind, RefusalReport, Traffic
+from node.edge.transport.report import OnRefused, Purpose, RefusalKind, RefusalReport, Traffic, wall_ms
 from node.edge.transport.router import Router
 from node.edge.transport.server import LinkServer
 from node.edge.transport.session import Link, error_of
@@ -131,7 +131,7 @@ class GrpcTransport:
             software=None if session is None else session.link.software,
             since_s=None if peer_stats.changed_s is None else round(now_s - peer_stats.changed_s, 1),
             heard_s=None if peer_stats.heard_s is None else round(now_s - peer_stats.heard_s, 1),
-            clock_ahead_ms=peer_stats.clock.ahead_ms,
+            clock_ahead_ms=peer_stats.clock.ahead_ms(wall_ms=wall_ms(), mono_s=now_s),
             failure=None if session is not None else peer_stats.failure,
             refused=dict(peer_stats.refused),
             traffic=self._report.traffic(org),

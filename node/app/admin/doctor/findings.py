@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
+from node.app.admin.doctor.clocks import clocks
 from node.app.admin.doctor.compute import compute
 from node.app.admin.doctor.data import released_data
 from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.network import clocks, links, ports, rotation_advice
+from node.app.admin.doctor.network import links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
@@ -24,6 +25,7 @@ WRITE_MS_SLOW = 50.0
 """Slower writes delay blocks noticeably, because a block needs three synced writes in a row."""
 TLS_DAYS_LOW = 30
 MEMORY_MB_HIGH = 1_000.0
+LOST_KEYS = "docs/operations.md#replace-a-member-that-lost-its-keys"
 _REVOCATION_EFFECTS = {
     "organisation": "the organisation key: it can no longer sign a new card",
     "node": "the node key: this member cannot vote or submit transactions",
@@ -74,7 +76,7 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("folder", Severity.PROBLEM, f"{name} is missing", advice)
     for name in snapshot.folder.exposed:
         has_findings = True
-        advice = f"chmod 600 {name}; if it may have been read, rotate the key: {snapshot.lepton} keys rotate"
+        advice = f"chmod 600 {name}; if it may have been read, rotate the key: {snapshot.lepton} keys rotate KEY --now"
         yield Finding("folder", Severity.PROBLEM, f"other users of this machine can read {name}", advice)
     for error in snapshot.folder.newer:
         has_findings = True
@@ -143,19 +145,22 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
         )
         advice = (
             "shut down the second daemon permanently; if there is none and votes.log was not restored, the node key "
-            f"is compromised: {snapshot.lepton} keys rotate node"
+            f"is compromised: {snapshot.lepton} keys rotate node --now"
         )
         # If the member is not suspended, it was admitted again, so the cause has probably been removed.
         severity = Severity.PROBLEM if ledger.standing in OUTSIDE else Severity.WARNING
         yield Finding("keys", severity, message, advice)
+    if ledger.stored_keys:
+        message = f"new keys are stored, but not active: {', '.join(ledger.stored_keys)}"
+        yield Finding("keys", Severity.WARNING, message, f"back up the folder, then: {snapshot.lepton} keys activate")
     sequence = ledger.card_sequence or 0
     if card.sequence > sequence:
         yield Finding(
             "keys",
             Severity.WARNING,
             f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}",
-            f"rotate again: {snapshot.lepton} keys rotate tls; "
-            "or ask any member to publish the card: lepton keys present FILE",
+            "after lepton keys reset, wait for the members' vote, and for this member to catch up; "
+            "otherwise ask any member to publish the card: lepton keys present FILE",
         )
     elif card.sequence < sequence:
         message = f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}"
@@ -165,9 +170,12 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
             yield Finding("keys", Severity.NOTE, message, advice)
         else:
             advice = "restore the newest keys and card from a backup: only those on the ledger are valid"
+            advice += f". If no backup has them, see {LOST_KEYS}"
             yield Finding("keys", Severity.PROBLEM, message, advice)
     if snapshot.daemon is not None:
-        reload_advice = f"restore the key file to keys/, then: {snapshot.lepton} keys take"
+        reload_advice = (
+            f"restore the key file to keys/, then: {snapshot.lepton} keys take. If it is lost, see {LOST_KEYS}"
+        )
         if ledger.node_key is not None and ledger.node_key not in snapshot.daemon.held.get("node", ()):
             message = f"the daemon has not loaded the active node key ({ledger.node_key[:16]}), so it cannot vote"
             yield Finding("keys", Severity.PROBLEM, message, reload_advice)

@@ -11,6 +11,7 @@ import secrets
 import shlex
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
@@ -24,6 +25,7 @@ from node.app.admin.doctor.sources import probe_sources
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.app.folder.stored_keys import read_stored_keys
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
@@ -160,7 +162,7 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
         try:
             reader = SqliteReader(folder.ledger, frozen=True)
             try:
-                ledger = _ledger(reader, org)
+                ledger = replace(_ledger(reader, org), stored_keys=_stored_keys(folder, reader, org, damaged))
                 blocks, per_day = ledger.height, _blocks_per_day(reader)
             finally:
                 reader.close()
@@ -211,6 +213,15 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
             if isinstance(entry.motion, membership.Upgrade) and entry.until_ms >= head.time_ms
         },
     )
+
+
+def _stored_keys(folder: Folder, reader: SqliteReader, org: OrgId, damaged: list[str]) -> tuple[str, ...]:
+    card = membership.card_of(view(reader, membership.NAME), org)
+    try:
+        return () if card is None else tuple(name.name.lower() for name in read_stored_keys(folder.root, card.body))
+    except FileError as error:
+        damaged.append(str(error))
+        return ()
 
 
 def accepted_status(members: View, org: OrgId) -> str | None:

@@ -1,15 +1,16 @@
-"""Findings about connectivity: ports, clocks and links."""
+"""Findings about connectivity: ports and links."""
 
 from collections.abc import Iterator, Sequence
-from statistics import median_high, median_low
 
 from node.app.admin.daemon_status import PeerInfo
+from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
 from node.common.units import counted
 
-CLOCK_MS_OFF = 1_000
+CLOCK_FAULT = "off this member's clock"
+"""The end of the reason for rejecting a proposal's time."""
 CERTIFICATE_REFUSED = "Socket closed"
 """gRPC's error when the server does not accept the client's certificate."""
 CERTIFICATE_UNKNOWN = "CERTIFICATE_VERIFY_FAILED"
@@ -33,15 +34,16 @@ def ports(snapshot: Snapshot) -> Iterator[Finding]:
     listen = snapshot.listen_port
     if snapshot.daemon is not None and not listen.open:
         advice = "check for a firewall on this machine; if `listen` in node.toml was changed, restart the daemon"
-        yield Finding("ports", Severity.PROBLEM, f"cannot connect to {listen.address}: {listen.says}", advice)
+        message = f"cannot connect to {snapshot.listen} from this machine: {listen.says}"
+        yield Finding("ports", Severity.PROBLEM, message, advice)
     elif snapshot.daemon is None and snapshot.daemon_failure is None and listen.open:
         advice = (
             "stop that program, or change `listen` in node.toml and publish the new address: "
             f"{snapshot.lepton} keys address HOST:PORT"
         )
-        yield Finding("ports", Severity.PROBLEM, f"another program is listening on {listen.address}", advice)
+        yield Finding("ports", Severity.PROBLEM, f"another program is using the port of {snapshot.listen}", advice)
     elif snapshot.daemon is not None:
-        yield Finding("ports", Severity.OK, f"listening on {listen.address}")
+        yield Finding("ports", Severity.OK, f"listening on {snapshot.listen}")
     if snapshot.daemon is None:
         return
     dialled_in = any(peer.connected and peer.dialled is False for peer in snapshot.daemon.peers)
@@ -76,37 +78,6 @@ def ports(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("ports", Severity.OK, f"the published addresses are reachable {by}: {addresses}")
 
 
-def clocks(snapshot: Snapshot) -> Iterator[Finding]:
-    """Compare this machine's clock with the peers' clocks."""
-    if snapshot.daemon is None:
-        if snapshot.ledger is not None and snapshot.ledger.head_time_ms > snapshot.now_ms + CLOCK_MS_OFF:
-            ahead_s = (snapshot.ledger.head_time_ms - snapshot.now_ms) / 1000
-            message = f"this machine's clock is at least {ahead_s:,.0f} s behind the last block"
-            yield Finding("clocks", Severity.PROBLEM, message, "synchronize the clock with NTP")
-        return
-    ahead = {peer.org: peer.clock_ahead_ms for peer in snapshot.daemon.peers if peer.clock_ahead_ms is not None}
-    if not ahead:
-        return
-    tolerance_ms = snapshot.ledger.time_tolerance_ms if snapshot.ledger is not None else 10 * CLOCK_MS_OFF
-    # Include this clock in the median: if one of three clocks is wrong, the other two must not be blamed.
-    all_ms = (0, *ahead.values())
-    middle_ms = min(median_low(all_ms), median_high(all_ms), key=abs)
-    if abs(middle_ms) > CLOCK_MS_OFF:
-        offset = f"{abs(middle_ms):,.0f} ms {'behind' if middle_ms > 0 else 'ahead of'}"
-        severity = Severity.PROBLEM if abs(middle_ms) > tolerance_ms / 2 else Severity.WARNING
-        message = f"this machine's clock is {offset} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
-        yield Finding("clocks", severity, message, "synchronize the clock with NTP")
-        return
-    offsets_ms = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
-    for org, ms in sorted(offsets_ms.items()):
-        message = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
-        severity = Severity.WARNING if abs(ms) > tolerance_ms / 2 else Severity.NOTE
-        yield Finding("clocks", severity, message, f"ask the operator of {org} to synchronize its clock with NTP")
-    if not offsets_ms:
-        offset_ms_max = max(abs(ms) for ms in ahead.values())
-        yield Finding("clocks", Severity.OK, f"within {offset_ms_max:,} ms of {counted(len(ahead), 'peer')}")
-
-
 def links(snapshot: Snapshot) -> Iterator[Finding]:
     """Peers that are not connected, were refused, or misbehave."""
     if snapshot.daemon is None:
@@ -136,17 +107,7 @@ def links(snapshot: Snapshot) -> Iterator[Finding]:
             message = f"{peer.org} was refused {counted(count, 'time')}: {kind}"
             yield Finding("links", Severity.NOTE, message, _REFUSAL_ADVICE.get(kind, "check the log"))
         if peer.faults or peer.dropped:
-            message = (
-                f"{peer.org}: {counted(peer.faults, 'fault')}, {counted(peer.dropped, 'message')} dropped, "
-                f"disconnected {counted(peer.cuts, 'time')}; last: {peer.last_reason}"
-            )
-            severity = Severity.WARNING if peer.cuts else Severity.NOTE
-            yield Finding(
-                "links",
-                severity,
-                message,
-                f"contact the operator of {peer.org}; if this is deliberate, vote to suspend it",
-            )
+            yield _conduct(snapshot, peer)
     non_peers = {k: n - sum(p.refused.get(k, 0) for p in peers) for k, n in snapshot.daemon.refused.items()}
     for kind, count in sorted(non_peers.items()):
         # The doctor's own check of the ports causes unfinished handshakes.
@@ -165,6 +126,23 @@ def links(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("links", Severity.OK, message)
 
 
+def _conduct(snapshot: Snapshot, peer: PeerInfo) -> Finding:
+    """Correct peers cause faults too, such as a proposal that is outdated after a restart. Only a ban is unusual."""
+    message = (
+        f"{peer.org}: {counted(peer.faults, 'fault')}, {counted(peer.dropped, 'message')} dropped, "
+        f"banned {counted(peer.cuts, 'time')}; last: {peer.last_reason}"
+    )
+    if rejects_proposals(snapshot):
+        return Finding("links", Severity.NOTE, message, f"the peer may be correct; {OWN_CLOCK_ADVICE}")
+    if not peer.cuts:
+        advice = "nothing to do unless the count keeps growing: restarts, outages and clock changes cause a few"
+        return Finding("links", Severity.NOTE, message, advice)
+    advice = f"contact the operator of {peer.org}; if this is deliberate, vote to suspend it"
+    if peer.last_reason.endswith(CLOCK_FAULT):
+        advice = "nothing to do if the clocks agree again: see area 'clocks'"
+    return Finding("links", Severity.WARNING, message, advice)
+
+
 def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator[Finding]:
     """Detect a revoked TLS key: peers disconnect the member at once, so it may never receive the block that says so."""
     refusing = [peer for peer in peers if peer.failure is not None and CERTIFICATE_REFUSED in peer.failure]
@@ -174,9 +152,10 @@ def _refused_by_all(snapshot: Snapshot, peers: tuple[PeerInfo, ...]) -> Iterator
     if refusing and not is_explained and not any(peer.connected for peer in peers):
         message = (
             f"no peer is connected, and {len(refusing)} of {len(peers)} refuse this member's certificate: the members "
-            "may have revoked its TLS key, or removed it"
+            "may have revoked its TLS key or removed it, or its backup was older than a key rotation"
         )
         advice = f"ask another member's operator. If it was revoked: {rotation_advice(snapshot, ('tls',))}"
+        advice += ". If the backup was too old, see docs/operations.md#replace-a-member-that-lost-its-keys"
         yield Finding("links", Severity.WARNING, message, advice)
 
 

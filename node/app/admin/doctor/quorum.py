@@ -3,8 +3,10 @@
 from collections.abc import Iterable, Iterator
 
 from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo
+from node.app.admin.doctor.clocks import OWN_CLOCK_ADVICE, own_clock_behind_ms, rejects_proposals
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
+from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
 from node.common.units import counted
 
 ROUNDS_USUAL = 1
@@ -39,7 +41,11 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
             f"no quorum: {len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required; "
             f"missing: {_format_missing(snapshot, missing)}"
         )
-        yield Finding("quorum", Severity.PROBLEM, message, f"reconnect at least {shortfall} of: {', '.join(missing)}")
+        advice = (
+            f"reconnect at least {shortfall} of: {', '.join(missing)}. "
+            f"If they are gone for good, with their backups: {snapshot.lepton} network refound --help"
+        )
+        yield Finding("quorum", Severity.PROBLEM, message, advice)
     elif daemon.silent_because is not None and snapshot.org in present:
         yield _without_own_vote(consensus, present, missing)
     elif consensus.wanted and consensus.round > ROUNDS_USUAL:
@@ -50,11 +56,14 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
             f"{len(present)} of {len(consensus.members)} members connected, {consensus.quorum} required; "
             f"can tolerate {counted(spare, 'more failure')}"
         )
-        severity = Severity.OK if spare or len(consensus.members) < 4 else Severity.WARNING
+        severity = Severity.OK if spare or len(consensus.members) < FAULT_TOLERANT_MEMBERS_MIN else Severity.WARNING
         advice = ""
         if severity is Severity.WARNING:
             advice = f"reconnect {', '.join(missing)}: one more failure would stop the network"
         yield Finding("quorum", severity, message, advice)
+    if len(consensus.members) < FAULT_TOLERANT_MEMBERS_MIN:
+        advice = f"keep a current backup, and {FOURTH_MEMBER}"
+        yield Finding("quorum", Severity.WARNING, no_tolerance(len(consensus.members)), advice)
     yield from _heights(daemon, consensus)
     yield from _block_age(snapshot)
 
@@ -109,7 +118,9 @@ def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -
         if suspects
         else "wait: all members are participating and should agree soon"
     )
-    return Finding("quorum", Severity.PROBLEM, "; ".join(parts), advice)
+    return Finding(
+        "quorum", Severity.PROBLEM, "; ".join(parts), OWN_CLOCK_ADVICE if rejects_proposals(snapshot) else advice
+    )
 
 
 def _heights(daemon: DaemonInfo, consensus: ConsensusInfo) -> Iterator[Finding]:
@@ -139,7 +150,7 @@ def _block_age(snapshot: Snapshot) -> Iterator[Finding]:
     ledger, daemon = snapshot.ledger, snapshot.daemon
     if ledger is None or daemon is None or daemon.halted:
         return
-    age_ms = snapshot.now_ms - ledger.head_time_ms
+    age_ms = snapshot.now_ms + own_clock_behind_ms(snapshot) - ledger.head_time_ms
     if age_ms > LATE_HEARTBEATS * ledger.heartbeat_ms:
         message = (
             f"the last block is {age_ms / 60_000:,.0f} min old; "

@@ -79,6 +79,8 @@ class LedgerInfo:
     """The ledger's protocol version."""
     upgrade_votes: dict[int, tuple[str, ...]] = field(default_factory=dict)
     """The supporters of each open motion to upgrade it, by version."""
+    stored_keys: tuple[str, ...] = ()
+    """The kinds of new keys that wait for `lepton keys activate`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,6 +158,7 @@ TABLE = {
         "on the ledger is 2",
     ),
     "card handed in by another": (ledger(card_sequence=2), "keys", N, "on the ledger is 2"),
+    "keys not activated": (ledger(stored_keys=("node", "tls")), "keys", W, "stored, but not active: node, tls"),
     "wrong node key": (ledger(node_key="bb" * 32), "keys", P, "bbbb"),
     "wrong certificate": (ledger(certificates=("dd" * 32,)), "keys", P, "TLS certificates"),
     "TLS key revoked": (ledger(certificates=(), revoked=("tls",)), "keys", P, "revoked the TLS key"),
@@ -383,11 +384,58 @@ def test_which_of_a_cards_keys_were_revoked_is_read_from_the_ledger():
     assert revoked_keys(society.view, body) == ("tls",)
 
 
-def test_in_a_network_of_one_nobody_is_missing():
-    alone = replace(AGREEMENT, members=("ada",), quorum=1)
-    findings = examine(daemon(agreement=alone, peers=()))
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_a_network_that_tolerates_no_failure_gets_one_warning(count):
+    small = replace(AGREEMENT, members=ORGS[:count], quorum=count)
+    findings = examine(daemon(agreement=small, peers=DAEMON.peers[: count - 1]))
 
-    assert max(found.severity for found in findings) is Severity.OK
+    (warning,) = [found for found in findings if found.severity is not Severity.OK]
+    assert warning.severity is Severity.WARNING
+    assert "tolerates no failure" in warning.says
+    assert "the fourth needs no data" in warning.advice
+
+
+def test_the_advice_on_a_lost_quorum_names_refounding():
+    (problem,) = [found for found in examine(gone("cid", "dot")) if found.severity is Severity.PROBLEM]
+
+    assert "lepton network refound" in problem.advice
+
+
+def test_the_listening_address_is_that_of_the_settings():
+    assert "listening on 0.0.0.0:7400" in [found.says for found in examine(HEALTHY)]
+
+
+@pytest.mark.parametrize(
+    ("cuts", "reason", "suggests_suspension"),
+    [
+        (0, "did not answer a request for blocks", False),
+        (0, "its proposal for round 0 is 14000 ms off this member's clock", False),
+        (1, "its proposal for round 0 is 14000 ms off this member's clock", False),
+        (1, "sent a malformed message", True),
+    ],
+)
+def test_only_a_ban_for_misconduct_suggests_a_suspension(cuts, reason, suggests_suspension):
+    findings = examine(peers(bob={"faults": 2, "cuts": cuts, "last_reason": reason}))
+
+    assert any("suspend" in found.advice for found in findings) == suggests_suspension
+
+
+def test_a_jump_of_the_own_clock_is_blamed_on_no_peer():
+    jumped = {"clock_ahead_ms": -3_600_000, "faults": 60, "cuts": 1, "last_reason": "reconnects too often"}
+    seen = agreement(peers(**dict.fromkeys(ORGS[1:], jumped)), **STUCK)
+
+    findings = [found for found in examine(replace(seen, now_ms=NOW_MS + 3_600_000)) if found.advice]
+
+    assert {found.area for found in findings} == {"clocks", "links", "quorum"}
+    assert all("clock" in found.advice and "operator" not in found.advice for found in findings)
+
+
+@pytest.mark.parametrize("others", [(), (peer("cid", connected=False, clock_ahead_ms=0),)])
+def test_of_two_clocks_neither_is_blamed(others):
+    findings = examine(daemon(peers=(peer("bob", clock_ahead_ms=-60_000), *others)))
+
+    (clock,) = [found for found in findings if found.area == "clocks"]
+    assert clock.says == "this machine's clock is 60,000 ms ahead of that of bob; either may be wrong"
 
 
 def test_before_the_first_start_there_is_no_ledger_and_that_is_no_problem_of_its_own():

@@ -1,0 +1,68 @@
+"""Findings about clocks. A difference is blamed on a clock only if most of the others agree with each other."""
+
+from collections.abc import Iterator
+from statistics import median_high, median_low
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.snapshot import Snapshot
+from node.common.units import counted
+
+CLOCK_MS_OFF = 1_000
+OWN_CLOCK_ADVICE = "first synchronize this machine's clock: see area 'clocks'"
+
+
+def own_clock_behind_ms(snapshot: Snapshot) -> int:
+    """How far this machine's clock is behind most others; negative if it is ahead, and 0 if they don't outvote it."""
+    # Include this clock in the median: if one of three clocks is wrong, the other two must not be blamed.
+    all_ms = (0, *_peers_ahead_ms(snapshot).values())
+    middle_ms = min(median_low(all_ms), median_high(all_ms), key=abs)
+    return middle_ms if abs(middle_ms) > CLOCK_MS_OFF else 0
+
+
+def rejects_proposals(snapshot: Snapshot) -> bool:
+    """Whether this machine's clock is so wrong that correct peers seem faulty."""
+    return abs(own_clock_behind_ms(snapshot)) > _tolerance_ms(snapshot) / 2
+
+
+def clocks(snapshot: Snapshot) -> Iterator[Finding]:
+    """Compare this machine's clock with the peers' clocks."""
+    if snapshot.daemon is None:
+        if snapshot.ledger is not None and snapshot.ledger.head_time_ms > snapshot.now_ms + CLOCK_MS_OFF:
+            ahead_s = (snapshot.ledger.head_time_ms - snapshot.now_ms) / 1000
+            message = f"this machine's clock is at least {ahead_s:,.0f} s behind the last block"
+            yield Finding("clocks", Severity.PROBLEM, message, "synchronize the clock with NTP")
+        return
+    if not (ahead := _peers_ahead_ms(snapshot)):
+        return
+    tolerance_ms = _tolerance_ms(snapshot)
+    if behind_ms := own_clock_behind_ms(snapshot):
+        offset = f"{abs(behind_ms):,.0f} ms {'behind' if behind_ms > 0 else 'ahead of'}"
+        severity = Severity.PROBLEM if rejects_proposals(snapshot) else Severity.WARNING
+        message = f"this machine's clock is {offset} most peers'; beyond {tolerance_ms:,} ms its blocks are rejected"
+        yield Finding("clocks", severity, message, "synchronize the clock with NTP")
+        return
+    offsets_ms = {org: ms for org, ms in ahead.items() if abs(ms) > CLOCK_MS_OFF}
+    is_confirmed = 2 * len(offsets_ms) < len(ahead) + 1
+    for org, ms in sorted(offsets_ms.items()):
+        severity = Severity.WARNING if abs(ms) > tolerance_ms / 2 else Severity.NOTE
+        if is_confirmed:
+            message = f"the clock of {org} is {abs(ms):,} ms {'ahead' if ms > 0 else 'behind'}"
+            advice = f"ask the operator of {org} to synchronize its clock with NTP"
+        else:
+            offset = f"{abs(ms):,} ms {'behind' if ms > 0 else 'ahead of'}"
+            message = f"this machine's clock is {offset} that of {org}; either may be wrong"
+            advice = f"check that this clock is synchronized with NTP; if it is, tell the operator of {org}"
+        yield Finding("clocks", severity, message, advice)
+    if not offsets_ms:
+        offset_ms_max = max(abs(ms) for ms in ahead.values())
+        yield Finding("clocks", Severity.OK, f"within {offset_ms_max:,} ms of {counted(len(ahead), 'peer')}")
+
+
+def _peers_ahead_ms(snapshot: Snapshot) -> dict[str, int]:
+    """The measurement of a disconnected peer is outdated."""
+    peers = () if snapshot.daemon is None else snapshot.daemon.peers
+    return {peer.org: peer.clock_ahead_ms for peer in peers if peer.connected and peer.clock_ahead_ms is not None}
+
+
+def _tolerance_ms(snapshot: Snapshot) -> int:
+    return snapshot.ledger.time_tolerance_ms if snapshot.ledger is not None else 10 * CLOCK_MS_OFF
