@@ -7,7 +7,7 @@ from pathlib import Path
 
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.approved_data import SelectedDataSet
-from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output
+from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -32,6 +32,11 @@ class DataChooser:
         self._folder = folder
         self._state = state
         self._vault = vault
+
+    def name(self, data: str) -> str:
+        """The name under which an approval records a file or folder in the member's folder."""
+        self.file(data)
+        return relative_name(self._folder.root, data)
 
     def file(self, data: str) -> Path:
         """The path of a file or folder in the member's folder."""

@@ -105,6 +105,7 @@ class Approvals:
         self._require_not_approved(job)
         self._require_acceptable(job)
         self._require_confirmed_unit(job, unit, None)
+        data = self._chooser.name(data)
         path = self._chooser.file(data)
         await self._require_no_bypass(path, ())
         hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)

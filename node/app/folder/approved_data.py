@@ -11,7 +11,7 @@ import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from node.app.folder.commitments import (
@@ -22,6 +22,7 @@ from node.app.folder.commitments import (
     parse_lists,
     read_record,
 )
+from node.app.folder.data_links import is_output, relative_name
 from node.app.folder.exclusions import require_no_retired_copy
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
@@ -399,7 +400,7 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
     try:
         content = read_record(path)
         if "number" not in content:
-            return parse_commitment(content)
+            return _relocated(approvals.parent, parse_commitment(content))
         root = content.get("root")
         chosen = None if root is None else Digest(bytes.fromhex(root))
         is_opaque, (notes, read_as) = content.get("opaque") is True, parse_lists(content)
@@ -411,6 +412,28 @@ def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedData
             f"{path} (the record of this job's approved data) is damaged: restore it from a backup, or delete it and "
             "approve the job again"
         ) from error
+
+
+def _relocated(root: Path, committed: FileCommitment) -> FileCommitment:
+    """Releases before 0.5.0 recorded paths as they were typed, which may lead to where the member's folder once was.
+
+    The path's end then names the file. Every use checks the commitment, so a wrong guess cannot substitute other rows.
+    """
+    path = Path(relative_name(root, committed.path))
+    if not path.is_absolute() and ".." not in path.parts:
+        return committed if path == Path(committed.path) else replace(committed, path=path.as_posix())
+    ends = (Path(*path.parts[start:]) for start in range(1, len(path.parts)))
+    candidates = [replace(committed, path=end.as_posix()) for end in ends if _is_data_in(root, end)]
+    if len(candidates) > 1:
+        for candidate in candidates:
+            with suppress(LearnerError):
+                require_unchanged(root / candidate.path, candidate)
+                return candidate
+    return candidates[0] if candidates else committed
+
+
+def _is_data_in(root: Path, name: Path) -> bool:
+    return ".." not in name.parts and os.path.exists(root / name) and not is_output(root, name)
 
 
 def _original_name(vault: Vault, version: Version) -> str:

@@ -163,8 +163,7 @@ class Facts:
             if isinstance(selection, SelectedDataSet):
                 fields |= {"data": selection.data, "version": selection.number}
             elif selection is not None:
-                path, root = Path(selection.path), self.folder.root.resolve()
-                fields["data"] = str(path.relative_to(root) if path.is_relative_to(root) else path)
+                fields["data"] = str(Path(selection.path))
         for used in approval.used[:1]:
             fields |= {"data": used.data, "version": used.version}
         return fields

@@ -28,6 +28,19 @@ def folder_in(root: Path, data: str) -> Path | None:
     return path.resolve() if is_inside and path.is_dir() else None
 
 
+def relative_name(root: Path, data: str) -> str:
+    """The path `data` in a form that stays valid when the member's folder moves. Unchanged if it is outside."""
+    if not os.path.isabs(data) and ".." not in Path(data).parts:
+        return data
+    inside = os.path.realpath(root)
+    # A link keeps its own name, unless it is outside.
+    for path in (root / data, Path(os.path.realpath(root / data))):
+        for parent in path.parents:
+            if os.path.realpath(parent) == inside and ".." not in (name := path.relative_to(parent)).parts:
+                return name.as_posix()
+    return data
+
+
 def is_output(root: Path, data: str | Path) -> bool:
     """Whether the path `data`, relative to the member's folder, leads into or through the output folders."""
     path, outputs = root / data, os.path.realpath(root / OUTPUTS_FOLDER)

@@ -277,11 +277,12 @@ class StudyApprovals:
             data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
             selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
             return _Chosen(selection, used, choices, options.read_as)
-        path = self._chooser.file(options.data)
+        name = self._chooser.name(options.data)
+        path = self._chooser.file(name)
         if path.is_dir():
             raise OperatorRefusal(f"{options.data} is a folder, but a study needs one table")
         # Each attempt has its own salt, so the commitment on the ledger identifies its choices too.
-        committed = await asyncio.to_thread(commit_file, path, options.data, self._entropy.bytes(SALT_BYTES))
+        committed = await asyncio.to_thread(commit_file, path, name, self._entropy.bytes(SALT_BYTES))
         return _Chosen(committed, (), choices, options.read_as)
 
     async def _reuse(
