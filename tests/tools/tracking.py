@@ -86,9 +86,11 @@ def read_events(logdir):
 class FakeMlflow(ThreadingHTTPServer):
     """The endpoints that Lepton uses. Unlike MLflow with a database, it stores a repeated point twice."""
 
-    def __init__(self):
+    def __init__(self, tls=None):
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.has_experiment = False
         self.runs = []
         self.requests = []

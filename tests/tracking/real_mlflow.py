@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.app.daemon.tracking.history import History, Point
-from node.app.daemon.tracking.mlflow import Run, Server
+from node.app.daemon.tracking.mlflow import MlflowError, Run, Server
 from node.edge.transport import free_port
 from node.ledger.contracts.training import JobState
 from node.testing.cluster import Cluster
@@ -55,6 +55,7 @@ def server(tmp_path_factory):
         str(port),
         "--workers",
         "1",
+        "--enable-workspaces",
     ]
     command, environment = [PYTHON, "-m", "mlflow", "server", *options], ENVIRONMENT | {"HOME": str(folder)}
     with subprocess.Popen(command, cwd=folder, env=environment, start_new_session=True) as process:
@@ -83,8 +84,8 @@ def frozen(process):
         os.killpg(process.pid, signal.SIGCONT)
 
 
-def read_runs(url, experiment):
-    output = subprocess.check_output([PYTHON, "-c", READ_RUNS, url, experiment], env=ENVIRONMENT)
+def read_runs(url, experiment, **environment):
+    output = subprocess.check_output([PYTHON, "-c", READ_RUNS, url, experiment], env=ENVIRONMENT | environment)
     runs = json.loads(output)
     return [run | {"series": {name: list(map(tuple, pairs)) for name, pairs in run["series"].items()}} for run in runs]
 
@@ -149,3 +150,17 @@ def test_deleted_run_is_not_created_again(server, tmp_path):
     Run(api, "north", tmp_path / "history").update(job_view(), 2)
 
     assert [run["info"]["lifecycle_stage"] for run in api.call("runs/search", **search)["runs"]] == ["deleted"]
+
+
+def test_a_run_arrives_only_in_its_workspace(server, tmp_path):
+    workspace = {"MLFLOW_WORKSPACE": "cardiology"}
+    with pytest.raises(MlflowError, match="cardiology"):
+        Server(server[0], "shared", workspace).experiment_id()
+    create = "import mlflow; mlflow.create_workspace('cardiology')"
+    subprocess.run([PYTHON, "-c", create], env=ENVIRONMENT | {"MLFLOW_TRACKING_URI": server[0]}, check=True)
+
+    Run(Server(server[0], "shared", workspace), "north", tmp_path / "history").update(job_view(), 1)
+
+    assert [run["name"] for run in read_runs(server[0], "shared", **workspace)] == ["Illness"]
+    default = Server(server[0], "shared", {})
+    assert not default.call("runs/search", experiment_ids=[default.experiment_id()]).get("runs")

@@ -7,12 +7,14 @@ import base64
 import json
 import os
 import re
+import ssl
 from collections.abc import Mapping
 from contextlib import closing
+from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
 from node.app.daemon.tracking.contents import outcome_of, settings_of
 from node.app.daemon.tracking.history import Point, batches
@@ -25,6 +27,8 @@ REPLY_BYTES_MAX: Final = 8 << 20
 ERROR_CHARACTERS_MAX: Final = 300
 RUNS_MAX: Final = 20
 """How many runs of one job and member to look at."""
+CLIENT_CERTIFICATE: Final = "MLFLOW_TRACKING_CLIENT_CERT_PATH"
+AUTHORITIES: Final = "MLFLOW_TRACKING_SERVER_CERT_PATH"
 # MLflow's limits.
 PARAMS_PER_REQUEST_MAX: Final = 100
 KEY_CHARACTERS_MAX: Final = 250
@@ -44,10 +48,15 @@ class Server:
     """An experiment on an MLflow server. Methods block, and raise `MlflowError`. Redirects are not followed."""
 
     def __init__(self, url: str, experiment: str, environment: Mapping[str, str]) -> None:
-        """`environment` may have credentials, in the variables that MLflow's client reads."""
+        """`environment` may have credentials and a workspace, in the variables that MLflow's client reads."""
         self._url = urlsplit(url)
         self._experiment = experiment
         self._headers = {"Content-Type": "application/json", **_authorization(environment)}
+        if workspace := workspace_of(environment):
+            # The server rejects a name with other characters; unquoted, they could end the header.
+            self._headers["X-MLFLOW-WORKSPACE"] = quote(os.fsencode(workspace))
+        self._client_certificate = environment.get(CLIENT_CERTIFICATE)
+        self._authorities = environment.get(AUTHORITIES)
         self.is_closed = False
         """Stops a thread that is still sending, at its next request."""
 
@@ -70,7 +79,7 @@ class Server:
         """POST the fields, or GET if there are none, and return the decoded reply."""
         if self.is_closed:
             raise MlflowError("the daemon is stopping")
-        connect = HTTPSConnection if self._url.scheme == "https" else HTTPConnection
+        connect = partial(HTTPSConnection, context=self._tls()) if self._url.scheme == "https" else HTTPConnection
         path, body = f"{self._url.path}/api/2.0/mlflow/{method}", json.dumps(fields).encode() if fields else None
         try:
             with closing(connect(self._url.netloc, timeout=TIMEOUT_S)) as connection:
@@ -78,7 +87,8 @@ class Server:
                 with connection.getresponse() as response:
                     content = response.read(REPLY_BYTES_MAX)
         except (OSError, HTTPException) as error:
-            raise MlflowError(f"cannot reach the server: {str(error)[:ERROR_CHARACTERS_MAX]!r}") from error
+            advice = f"; check {AUTHORITIES} and {CLIENT_CERTIFICATE}" if isinstance(error, ssl.SSLError) else ""
+            raise MlflowError(f"cannot reach the server: {str(error)[:ERROR_CHARACTERS_MAX]!r}{advice}") from error
         try:
             reply = json.loads(content)
         except ValueError:
@@ -97,6 +107,27 @@ class Server:
             f"HTTP status {response.status} with {str(reply)[:ERROR_CHARACTERS_MAX]!r} is not a reply of MLflow's "
             "API: check the server, and `mlflow` in [tracking]"
         )
+
+    def _tls(self) -> ssl.SSLContext:
+        """Read for each request, so that a renewed certificate needs no restart."""
+        authorities = self._authorities or None
+        try:
+            if authorities and os.path.isdir(authorities):
+                context = ssl.create_default_context(capath=authorities)
+            else:
+                context = ssl.create_default_context(cafile=authorities)
+        except OSError as error:
+            raise MlflowError(f"{AUTHORITIES} must name PEM certificates, but {authorities}: {error}") from error
+        if self._client_certificate:
+            try:
+                # Without a password, OpenSSL would prompt for that of an encrypted key.
+                context.load_cert_chain(self._client_certificate, password="")
+            except OSError as error:
+                raise MlflowError(
+                    f"{CLIENT_CERTIFICATE} must name a PEM file with a certificate and its unencrypted key, but "
+                    f"{self._client_certificate}: {error}"
+                ) from error
+        return context
 
 
 class Run:
@@ -175,6 +206,11 @@ class Run:
 
     def _log(self, **entries: list[dict[str, Any]]) -> None:
         self._server.call("runs/log-batch", run_id=self._id, **entries)
+
+
+def workspace_of(environment: Mapping[str, str]) -> str:
+    """The workspace's name; empty for the server's default."""
+    return environment.get("MLFLOW_WORKSPACE", "").strip()
 
 
 def _params(run: Any) -> Any:

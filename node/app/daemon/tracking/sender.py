@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 
 from node.app.daemon.tracking.history import HISTORY, job_file
-from node.app.daemon.tracking.mlflow import MlflowError, Run, Server
+from node.app.daemon.tracking.mlflow import MlflowError, Run, Server, workspace_of
 from node.app.folder.settings import Folder, Tracking
 from node.base.atomic_files import PRIVATE
 from node.base.ports import Clock
@@ -33,7 +33,10 @@ class Sender:
         self._clock = clock
         self._connect = partial(Server, settings.mlflow, settings.experiment, os.environ)
         self._log = log.bind(org=org, url=settings.mlflow)
-        self._marker = "mlflow-" + hashlib.sha256(f"{settings.mlflow} {settings.experiment}".encode()).hexdigest()[:16]
+        destination = f"{settings.mlflow} {settings.experiment}".encode()
+        if workspace := workspace_of(os.environ):
+            destination += b"\0" + os.fsencode(workspace)
+        self._marker = "mlflow-" + hashlib.sha256(destination).hexdigest()[:16]
         self._runs: dict[Digest, Run] = {}
         self._queue: dict[Digest, JobView] = {}
         self._ready = asyncio.Event()

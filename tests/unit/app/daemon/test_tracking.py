@@ -2,9 +2,11 @@
 
 import math
 import os
+import ssl
 from dataclasses import replace
 
 import pytest
+from cryptography.hazmat.primitives import serialization
 from pydantic import ValidationError
 
 from node.app.daemon.tracking.contents import settings_of
@@ -16,6 +18,7 @@ from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.recipe import UNUSED_TRAINING
 from node.ledger.contracts.training import JobState
 from node.programs.output_folder import OutputFolder
+from tests.tools.remote_user import write_certificate
 from tests.tools.tracking import RECIPE, FakeMlflow, job_view, read_events
 
 
@@ -270,3 +273,49 @@ def test_invalid_url_is_rejected_without_quoting_it(url):
 
 def test_url_may_have_a_prefix_and_an_ipv6_address():
     assert Tracking(mlflow="https://[::1]:5000/mlflow/").mlflow == "https://[::1]:5000/mlflow"
+
+
+@pytest.mark.parametrize(("value", "header"), [(" team-a\n", "team-a"), (" ", None), ("a\r\nX: b", "a%0D%0AX%3A%20b")])
+def test_every_request_names_the_workspace(server, history, value, header):
+    new_run(server, history, MLFLOW_WORKSPACE=value).update(job_view(), 0)
+
+    assert {headers["X-MLFLOW-WORKSPACE"] for _, headers in server.requests} == {header}
+
+
+def test_a_server_that_requires_a_client_certificate(tmp_path, history):
+    own, client, stranger = (str(write_certificate(tmp_path / name)) for name in ("server", "client", "stranger"))
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client)
+    tls.verify_mode = ssl.CERT_REQUIRED
+    tls.load_cert_chain(own)
+
+    def send(authority, certificate):
+        environment = {"MLFLOW_TRACKING_SERVER_CERT_PATH": authority, "MLFLOW_TRACKING_CLIENT_CERT_PATH": certificate}
+        new_run(server, history, **environment).update(job_view(), 0)
+
+    with FakeMlflow(tls) as server:
+        for authority, certificate in ((own, ""), (own, stranger), ("", client), (stranger, client)):
+            with pytest.raises(MlflowError, match="cannot reach the server"):
+                send(authority, certificate)
+        assert server.requests == []
+        send(own, client)
+
+    assert [server.series(run) for run in server.runs] == [pairs(1, 2)]
+
+
+@pytest.mark.parametrize("variable", ["MLFLOW_TRACKING_CLIENT_CERT_PATH", "MLFLOW_TRACKING_SERVER_CERT_PATH"])
+@pytest.mark.parametrize("name", ["missing", "history.jsonl"])
+def test_an_unusable_certificate_file_is_named(server, history, variable, name):
+    with pytest.raises(MlflowError, match=f"{variable} must name .*{name}"):
+        Server(server.url.replace("http", "https"), "lepton", {variable: str(history.parent / name)}).experiment_id()
+
+
+def test_an_encrypted_client_key_is_an_error_and_no_prompt(server, tmp_path):
+    file = write_certificate(tmp_path / "client.pem")
+    encrypted = serialization.load_pem_private_key(file.read_bytes(), None).private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.BestAvailableEncryption(b"secret")
+    )
+    file.write_bytes(file.read_bytes().partition(b"-----BEGIN PRIVATE")[0] + encrypted)
+    environment = {"MLFLOW_TRACKING_CLIENT_CERT_PATH": str(file)}
+
+    with pytest.raises(MlflowError, match="its unencrypted key"):
+        Server(server.url.replace("http", "https"), "lepton", environment).experiment_id()
