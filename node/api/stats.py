@@ -3,7 +3,7 @@
 import asyncio
 import builtins
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -196,19 +196,28 @@ class Stats(Queries):
                 progress, since = current, clock()
             elif clock() - since >= NOTICE_AFTER_S:
                 peers, since = (await self._session.client.status())["peers"], clock()
-                notice = _waiting_for(summary, {peer["org"] for peer in peers if not peer["connected"]})
+                automatic = (await Studies(self._session).get(summary["study"]))["kinds"]
+                notice = _waiting_for(summary, automatic, {peer["org"] for peer in peers if not peer["connected"]})
                 if notice not in ("", announced):
                     self._session.say(announced := notice)
             await asyncio.sleep(min(POLL_S + (clock() - since) / 10, POLL_S_MAX))
         return summary
 
 
-def _waiting_for(query: QuerySummary, disconnected: set[str]) -> str:
-    """While sums are exchanged, one offline site keeps all from reporting, so the ledger alone cannot name it."""
-    what = "to approve it" if query["state"] == "waiting" else "to compute its sums"
+def _waiting_for(query: QuerySummary, automatic: Collection[str], disconnected: set[str]) -> str:
+    """Daemons accept the `automatic` kinds of query without a person.
+
+    While sums are exchanged, one offline site keeps all from reporting, so the ledger alone cannot name it.
+    """
     names, offline = ", ".join(query["awaited"]), ", ".join(sorted(disconnected.intersection(query["sites"])))
+    if query["state"] != "waiting":
+        what = f"{names} to compute its sums"
+    elif query["query"] is not None and query["query"]["kind"] not in automatic:
+        what = f"{names} to approve it"
+    else:
+        what = f"the {'daemon' if len(query['awaited']) == 1 else 'daemons'} of {names} to respond"
     cause = offline and f" This member has no connection to {offline}."
-    return names and f"Query {short(query['id'])} is waiting for {names} {what}.{cause}"
+    return names and f"Query {short(query['id'])} is waiting for {what}.{cause}"
 
 
 def _page(folder: Path, id_: str, state: str) -> str:

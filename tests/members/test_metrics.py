@@ -15,6 +15,8 @@ from node.base.types import Digest
 from node.edge.transport import free_port
 from node.ledger.contracts.sharing import Register
 from node.testing.cluster import Cluster
+from tests.tools.study_cluster import study_cluster
+from tests.tools.tracking import ROUNDS, train
 
 ROOT = Path(__file__).parents[2]
 ROWS = encode(Register("rows", Digest(bytes(32))))
@@ -51,6 +53,26 @@ async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
     assert after["lepton_height",] == before["lepton_height",] + 2
     assert all(value >= before[name] for name, value in after.items() if name[0].endswith("_total"))
     assert_known({name for name, *_ in after})
+
+
+async def test_only_jobs_count_as_training_rounds():
+    address = f"127.0.0.1:{free_port()}"
+    async with study_cluster(1, analyst=False) as net:
+        member = net.cluster["m1"]
+        metrics = Metrics(address, member.folder, member.up.store.chain, member.up.backend)
+        member.up.capabilities.append(metrics)
+        serving = asyncio.create_task(metrics.run())
+
+        await net.start()
+        await net.run()
+        after_query = await scrape(address)
+        await train(net.cluster)
+        after_job = await scrape(address)
+
+        serving.cancel()
+        await asyncio.wait([serving])
+
+    assert [each["lepton_training_rounds_total",] for each in (after_query, after_job)] == [0, ROUNDS]
 
 
 def test_the_loss_of_a_private_job_is_not_exported():

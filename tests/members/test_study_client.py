@@ -13,6 +13,7 @@ from node.api import DaemonRefused, InvalidArgument, QueryBlocked, QueryFailed
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.tools.sharing import client
+from tests.tools.study_cluster import ANALYST, study_cluster
 from tests.tools.trial_rows import trial_rows, write_trial
 
 pytestmark = pytest.mark.slow
@@ -192,3 +193,20 @@ async def test_a_study_needs_the_upgrade():
     async with pair(protocol=2) as net:
         with pytest.raises(InvalidArgument, match="lepton network upgrade"):
             await net.propose(trial_rows(1))
+
+
+@pytest.mark.parametrize(
+    ("automatic", "awaited"), [("count", "the daemon of m3 to respond"), ("glm", "m1, m2, m3 to approve it")]
+)
+async def test_a_query_tells_a_stopped_daemon_from_a_missing_approval(automatic, awaited):
+    notices = []
+    async with study_cluster() as net, client(net.cluster[ANALYST], say=notices.append) as analyst:
+        await net.start(kinds=(automatic,))
+        await net.cluster.kill("m3")
+
+        asking = asyncio.create_task(analyst.stats.count())
+        await net.cluster.until(lambda: any(f"waiting for {awaited}." in notice for notice in notices), 30)
+        asking.cancel()
+        await asyncio.wait([asking])
+
+    assert any(f"{awaited}. This member has no connection to m3." in notice for notice in notices)

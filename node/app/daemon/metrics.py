@@ -25,7 +25,8 @@ from node.common.timestamps import now_ms
 from node.engine.capability import Capability
 from node.engine.containment import FatalError
 from node.engine.tasks import TaskStore
-from node.ledger.contracts.training import JobEvent
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import CONTRACT, JobEvent, is_query
 from node.operator import shapes
 
 READ_TIMEOUT_S = 10.0
@@ -74,8 +75,10 @@ class Metrics(Capability):
             for event in receipt.events:
                 match event.contract, event.name:
                     case "training", "closed":
+                        closed = decode(JobEvent, event.body)
                         # Round 0 prepares the job.
-                        self._counts["training_rounds"] += decode(JobEvent, event.body).training_round > 0
+                        if closed.training_round > 0 and not is_query(view(self._backend.state, CONTRACT), closed.job):
+                            self._counts["training_rounds"] += 1
                     case "access", "fetched":
                         self._counts["fetches"] += 1
 
