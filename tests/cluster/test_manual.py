@@ -114,14 +114,14 @@ class Reader:
 
 
 def test_three_organisations_found_a_network_as_the_manual_says(tmp_path, tools):
-    site = tools.Site(tmp_path, ("east", "north", "west"))
+    site = tools.Site(tmp_path, ("east", "north", "west", "witness"))
     try:
         assert Reader(site).type_page(ROOT / "docs" / "start.md") >= 15
         statuses = asyncio.run(site.statuses())
     finally:
         site.stop()
 
-    assert {len(status["peers"]) for status in statuses.values()} == {2}
+    assert {len(status["peers"]) for status in statuses.values()} == {3}
     tools.assert_clean(site.logs())
 
 

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from typer.testing import CliRunner
 
 from node.cli.main import lepton
@@ -39,3 +40,20 @@ def test_a_new_passphrase_opens_every_key_and_the_command_says_where_the_old_one
     assert "next start" in done.stdout
     assert again.exit_code == 0
     assert "0 key files" in again.stdout
+
+
+@pytest.mark.parametrize(("founders", "warns"), [(1, True), (3, True), (4, False)])
+def test_founding_warns_if_one_lost_key_would_stop_the_ledger(tmp_path, founders, warns):
+    write_atomically(tmp_path / "secret", b"a passphrase", mode=0o600)
+    folders = [tmp_path / f"m{number}" for number in range(founders)]
+    for folder in folders:
+        init = ["--dir", str(folder), "init", "--org", folder.name, "--passphrase-file", str(tmp_path / "secret")]
+        assert CliRunner().invoke(lepton, init).exit_code == 0
+    joint = [*(str(folder / "card.json") for folder in folders), "--out", str(tmp_path / "genesis.json")]
+
+    done = CliRunner().invoke(
+        lepton, ["--dir", str(folders[0]), "network", "found", "--name", "n", *(joint if founders > 1 else ())]
+    )
+
+    assert done.exit_code == 0
+    assert ("tolerates no failure" in done.stderr) == warns

@@ -160,3 +160,12 @@ def test_nothing_grows_with_the_number_of_peers_or_messages():
     known = [number for number in range(PEERS_MAX + 10) if guard.conduct(OrgId(f"m{number}")) is not None]
 
     assert known == list(range(10, PEERS_MAX + 10))
+
+
+def test_an_ordinary_reconnection_is_not_reported_as_the_last_fault():
+    guard = Guard()
+    guard.fault(A, FAULT_SCORE, "did not answer a request for blocks", 0)
+
+    guard.linked(A, 60_000)
+
+    assert guard.conduct(A).last_reason == "did not answer a request for blocks"

@@ -420,3 +420,18 @@ async def test_an_attempt_excludes_others_and_fails_if_its_file_is_replaced_mean
     with pytest.raises(OperatorRefusal, match="changed while it was checked"):
         await first
     assert read_selection(tmp_path / "approvals", JOB) is None
+
+
+@pytest.mark.parametrize("typed", ["{}/bob/data/rows.csv", "{}/link/data/rows.csv", "../bob/data/rows.csv"])
+async def test_an_approval_records_a_path_relative_to_the_members_folder(tmp_path: Path, typed: str):
+    desk: Any = Desk()
+    root = tmp_path / "bob"
+    (root / "data").mkdir(parents=True)
+    (root / "data" / "rows.csv").write_text("a")
+    (tmp_path / "link").symlink_to(root)
+    entropy: Any = SimpleNamespace(bytes=bytes)
+    approvals = Approvals(OrgId("bob"), Folder(root), desk.bench.state, desk, desk, lambda: desk, entropy)
+
+    await approvals.with_file(plain_job(), typed.format(tmp_path))
+
+    assert json.loads((root / "approvals" / f"{JOB.hex()}.json").read_text())["path"] == "data/rows.csv"

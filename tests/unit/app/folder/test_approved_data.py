@@ -128,3 +128,24 @@ async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp
         await desk.rows.choose(JOB, SelectedDataSet("ada/notes", 1))
     with pytest.raises(LearnerError, match="has no data set"):
         await desk.rows.choose(JOB, SelectedDataSet("ada/nothing", 1))
+
+
+@pytest.mark.parametrize("recorded", ["{}/data/rows.csv", "/srv/data/rows.csv", "../old/rows.csv"])
+async def test_a_path_that_a_release_recorded_as_typed_is_found_in_a_moved_folder(desk: Desk, tmp_path, recorded):
+    """In the second case the folder itself was named data, so two files have a fitting name."""
+    root = desk.folder.root
+    (root / "data").mkdir()
+    approved, other = root / "data" / "rows.csv", root / "rows.csv"
+    if "{}" not in recorded:
+        approved, other = other, approved
+    approved.write_bytes(ROWS)
+    other.write_bytes(b"other rows")
+    keep(desk.folder.approvals, JOB.hex(), commit_file(approved, recorded.format(root), bytes(32)))
+    desk.folder = Folder(root.rename(tmp_path / "restored"))
+
+    path = await desk.started().path(JOB)
+
+    assert path == desk.folder.root / approved.relative_to(root)
+    path.write_bytes(b"changed rows")
+    with pytest.raises(LearnerError, match="has changed since it was approved"):
+        await desk.started().path(JOB)
