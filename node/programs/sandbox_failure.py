@@ -12,6 +12,9 @@ _APPARMOR_SWITCH: Final = "kernel.apparmor_restrict_unprivileged_userns"
 _NO_NAMESPACE: Final = re.compile(r"creat\w+ (a )?new namespace", re.IGNORECASE)
 _NO_PROC: Final = re.compile(r"Can't mount proc|max_user_namespaces: Read-only")
 _NO_CAPABILITY: Final = re.compile(r"setting up [ug]id map|setgroups|RTM_NEW|Failed to make / slave")
+_BLOCKED_CALL: Final = re.compile(
+    r"(make / slave|pivot_root|unmount old root|unshare user ns): Operation not permitted|Function not implemented$"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +65,7 @@ def diagnose(stderr: str, exit_code: int, proc: Path = Path("/proc")) -> Sandbox
         return SandboxFailure(reason, f"run the daemon without that profile ({_MANUAL})")
     is_filtered = re.search(r"^Seccomp:\s+2$", _read(proc / "self/status"), re.MULTILINE)
     is_denied = no_namespace and "ENOSPC" not in message
-    if is_filtered and (is_denied or message.endswith("Function not implemented")):
+    if is_filtered and (is_denied or _BLOCKED_CALL.search(message)):
         return SECCOMP
     if (is_denied or no_capability) and _sysctl(proc, _APPARMOR_SWITCH) == "1":
         return APPARMOR_RESTRICTION

@@ -21,6 +21,7 @@ DOCKER = UBUNTU | FILTERED | {"self/attr/current": "docker-default (enforce)\n"}
         (DENIED, {"sys/kernel/unprivileged_userns_clone": "0\n"} | FILTERED, "userns_clone is 0", "enable"),
         (DENIED, DOCKER, "seccomp", "filter"),
         ("bwrap: Can't mkdir parents for /: Function not implemented", FILTERED, "seccomp", "filter"),
+        ("bwrap: pivot_root: Operation not permitted", DOCKER, "seccomp", "filter"),
         ("bwrap: Failed to make / slave: Permission denied", DOCKER, "profile docker-default forbids", "without"),
         ("bwrap: Can't mount proc on /newroot/proc: Operation not permitted", UBUNTU, "masks", "unmask"),
         (LIMIT, DOCKER, "ENOSPC", "that error"),
