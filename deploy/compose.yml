@@ -1,5 +1,5 @@
 # Four organisations on one machine, to try Lepton in containers:
-#   docker compose --file deploy/compose.yml up
+#   docker compose --file deploy/compose.yml up      (or podman-compose)
 # In production, each organisation runs one container on its own machine.
 
 x-member: &member
@@ -10,6 +10,8 @@ x-member: &member
   restart: on-failure
   depends_on:
     found: {condition: service_completed_successfully}
+  # podman-compose 1.0 ignores that condition.
+  entrypoint: [sh, -c, "until [ -e network.json ]; do sleep 1; done; exec lepton run --log-json"]
 
 services:
   north: {<<: *member, environment: {LEPTON_DIR: /member/north}}

@@ -83,7 +83,8 @@ spec:
           securityContext: *restricted
       volumes:
         - name: passphrase
-          secret: {secretName: lepton-passphrase}
+          # Podman 4.3 crashes without `optional`.
+          secret: {secretName: lepton-passphrase, optional: false}
         - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 512Mi}}
   volumeClaimTemplates:
     - metadata: {name: member}

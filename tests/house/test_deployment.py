@@ -1,4 +1,4 @@
-"""The deployment files agree with each other and with the command line. `scripts/image` runs the image's steps."""
+"""The deployment files agree with each other and with the command line. `scripts/containers` runs them."""
 
 import configparser
 import re
@@ -11,7 +11,6 @@ from typer.testing import CliRunner
 
 from node.app.folder.settings import read_settings
 from node.cli.main import lepton
-from tests.tools.image.containerfile import instructions
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 
@@ -37,7 +36,7 @@ def test_the_image_and_the_manifest_expose_the_ports_that_the_member_opens(tmp_p
     ports = [int(address.removeprefix("0.0.0.0:")) for address in (settings.listen, settings.join_listen)]
     assert [port["port"] for port in service["spec"]["ports"]] == ports
     assert [port["containerPort"] for port in pod["containers"][0]["ports"]] == ports
-    assert ("EXPOSE", " ".join(map(str, ports))) in instructions((DEPLOY / "Containerfile").read_text())
+    assert f"EXPOSE {' '.join(map(str, ports))}" in (DEPLOY / "Containerfile").read_text().splitlines()
 
 
 def test_the_passphrase_secret_is_found_and_does_not_cover_service_account_tokens():

@@ -1,1 +1,0 @@
-"""Runs deploy/Containerfile without a container engine, for `scripts/image`."""
