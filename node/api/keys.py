@@ -5,6 +5,7 @@ Both publish a new card: the signed list of a member's public keys and addresses
 
 import hashlib
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from pathlib import Path
 from shlex import quote
 from typing import TypedDict
@@ -91,7 +92,8 @@ class Keys:
         Args:
             kinds: Any of organisation, node, tls and data.
             tls_days: The validity of a new TLS certificate.
-            card_out: Write the card to this file for another member to publish, instead of publishing it.
+            card_out: Write the card to this file for another member to publish, instead of publishing it. Back up
+                the member's folder before you send it.
             now: Don't wait for a backup, as after a theft. Keys that were stored earlier are not used.
 
         Returns:
@@ -106,9 +108,8 @@ class Keys:
         renewed = await self._renew(
             lambda card, passphrase: rotate_keys(root, names, card, passphrase, tls_days=tls_days), card_out
         )
-        when = "now" if card_out is None else "before you send the card"
-        self._session.say(f"Back up {root} {when}: earlier backups lack the new keys, so they cannot restore it.")
-        return renewed
+        note = f"Back up {root} now: earlier backups lack the new keys, so they cannot restore this member."
+        return replace(renewed, notes=(*renewed.notes, note)) if isinstance(renewed, Outcome) else renewed
 
     async def activate(self) -> Outcome:
         """Publish the keys that `rotate` has stored. Back up the member's folder first."""

@@ -15,7 +15,7 @@ from node.app.admin.key_rotation import NextCard
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.formats.invites import code_of
-from node.cli.basics import CommandError, Json, print_json, print_table, print_text
+from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text
 from node.cli.common import (
     call_member,
     prompt_new_passphrase,
@@ -96,6 +96,8 @@ def rotate(
     done = f"Rotated the {', '.join(kinds)} {'key' if len(kinds) == 1 else 'keys'} and published the new card."
     if isinstance(renewed, Outcome) and renewed.code == AWAITS_BACKUP:
         done = "Nothing was published. If a key was stolen, don't wait: repeat this command with --now."
+    elif card_out is not None:
+        print_note(f"Back up {context.obj.dir} before you send the card: earlier backups lack the new keys.")
     _print_new_card(renewed, card_out, as_json=json, done=done)
 
 

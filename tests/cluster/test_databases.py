@@ -275,7 +275,7 @@ def test_refresh(net, tools, tmp_path):
 
     assert "Nothing has changed since version 1 of labs (3 rows)" in net.run("data", "refresh", "labs")
 
-    net.run("keys", "rotate", "data")
+    net.run("keys", "rotate", "data", "--now")
     net.postgres.execute("ALTER TABLE labs ADD flag boolean, ALTER value TYPE float8")
     changes = ["column flag (bool) was added", "column value changed from decimal128(3, 1) to double"]
     assert net.json(*refresh)["column_changes"] == changes

@@ -80,7 +80,7 @@ def test_three_members_continue_after_one_restores_the_backup_that_its_rotation_
         asyncio.run(site.start())
         first = net.card("north", at="east")
         stored = net.run("north", "keys", "rotate", *KINDS)
-        with lepton.connect(site.folder("north")) as north:
+        with lepton.connect(site.folder("north")) as north, pytest.warns(UserWarning, match="keys activate"):
             repeated = north.keys.rotate(["tls"])
 
         assert "Back up north, then run: lepton --dir north keys activate" in " ".join(stored.stderr.split())
@@ -159,6 +159,13 @@ def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its
         net.lose_north()
         net.restore_north()
         (tmp_path / "witness.chain").unlink()
+        # The card can also arrive as an application.
+        code = net.json("north", "keys", "reset", "--after-card", 3)["code"]
+        net.run("north", "network", "join", net.json("east", "network", "invite")["line"])
+        net.run("east", "network", "replace", "north")
+        (motion,) = net.json("east", "network", "motions")
+        assert (motion["kind"], motion["code"]) == ("replace", code)
+        net.run("east", "network", "withdraw", motion["id"])
         replace_north(net, 3)
         assert net.json("north", "keys", "show")["notes"] == []
 

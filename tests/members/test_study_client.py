@@ -1,6 +1,7 @@
 """The Python client and the commands of studies, on members in this process."""
 
 import asyncio
+import json
 import re
 import shlex
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -210,3 +211,13 @@ async def test_a_query_tells_a_stopped_daemon_from_a_missing_approval(automatic,
         await asyncio.wait([asking])
 
     assert any(f"{awaited}. This member has no connection to m3." in notice for notice in notices)
+
+
+async def test_a_study_records_its_table_relative_to_the_members_folder():
+    async with study_cluster(1, analyst=False) as net:
+        folder, study = net.cluster["m1"].folder, await net.propose()
+
+        await net.approve("m1", str(folder.root / "rows.csv"))
+
+        assert json.loads((folder.approvals / f"{study.hex()}.json").read_text())["path"] == "rows.csv"
+        assert (await net.ended(await net.ask()))["state"] == "done"

@@ -1,5 +1,6 @@
 """The history of a job's metrics, and its mirrors in a TensorBoard event file and an MLflow run."""
 
+import asyncio
 import math
 import os
 import ssl
@@ -12,8 +13,10 @@ from pydantic import ValidationError
 from node.app.daemon.tracking.contents import settings_of
 from node.app.daemon.tracking.history import NAMES_MAX, History, Point, batches
 from node.app.daemon.tracking.mlflow import MlflowError, Run, Server
+from node.app.daemon.tracking.sender import Sender
 from node.app.daemon.tracking.tensorboard import EVENT_FILE, EventFile
-from node.app.folder.settings import Tracking
+from node.app.folder.settings import Folder, Tracking
+from node.edge.telemetry import SystemClock
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.recipe import UNUSED_TRAINING
 from node.ledger.contracts.training import JobState
@@ -280,6 +283,23 @@ def test_every_request_names_the_workspace(server, history, value, header):
     new_run(server, history, MLFLOW_WORKSPACE=value).update(job_view(), 0)
 
     assert {headers["X-MLFLOW-WORKSPACE"] for _, headers in server.requests} == {header}
+
+
+async def test_a_job_that_one_workspace_has_is_still_due_to_another(server, tmp_path, monkeypatch):
+    def sender(workspace):
+        monkeypatch.setenv("MLFLOW_WORKSPACE", workspace)
+        return Sender("north", Folder(tmp_path), Tracking(mlflow=server.url), SystemClock())
+
+    Folder(tmp_path).tracking.mkdir()
+    first, job = sender("a"), job_view()
+    first.send(job)
+    sending = asyncio.create_task(first.run())
+    async with asyncio.timeout(60):
+        while first.needs(job.id):
+            await asyncio.wait([sending], timeout=0.01)
+    sending.cancel()
+
+    assert [sender(workspace).needs(job.id) for workspace in ("a", "b", "")] == [False, True, True]
 
 
 def test_a_server_that_requires_a_client_certificate(tmp_path, history):
