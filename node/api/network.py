@@ -11,6 +11,7 @@ from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
 from node.api.session import Question, Session
 from node.api.shapes import Membership, Motion
+from node.app.admin.refounding.step import Refounding
 from node.app.daemon.applicants import Applicant
 from node.app.folder.creation import create_solo_network
 from node.base.codec import decode
@@ -188,6 +189,32 @@ class Network:
         """Leave the network. Rejoining requires a new admission vote."""
         self._session.confirm(Question(words="Leave the network? To rejoin, the members must admit you again."))
         return await self._session.submit(membership.NAME, "leave", membership.Leave())
+
+    async def refound(self, file: Path | str, *, others: Sequence[str] = (), accept_fork: bool = False) -> Refounding:
+        """Take this member's next step in refounding a network that has lost its quorum. Stop the daemon first.
+
+        Repeat it whenever the file comes back, until the state is `installed`. See docs/refounding.md.
+
+        Args:
+            file: The file that the founders pass on, which is created or updated. Or the genesis file of a finished
+                refounding, to move this folder to it.
+            others: For a new file, the other remaining members.
+            accept_fork: Proceed although a second successor cannot be ruled out, as for the survivor of two.
+
+        Raises:
+            LedgerError: The founders are too few, the file fails verification, or this member signed another successor.
+            InvalidArgument: The step needs `accept_fork`.
+        """
+        # Imported lazily: it loads every contract.
+        from node.api import refounding
+
+        return await refounding.refound(self._session, Path(file), others, accept_fork=accept_fork)
+
+    async def cancel_refounding(self) -> None:
+        """Return to the old chain. Raises `SettingsError` once this member has signed a successor."""
+        from node.api import refounding
+
+        await refounding.cancel(self._session)
 
     async def publish_contact(self, contact: str) -> Outcome:
         """Tell the other members how to reach this one's people, after confirmation. An empty text removes that.

@@ -10,7 +10,7 @@ import typer
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
 from node.app.folder.settings import Folder
 from node.base.types import Parameters, chain_id
-from node.cli import join, membership
+from node.cli import join, membership, refound
 from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
 from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBER, no_tolerance
@@ -169,6 +169,7 @@ _PANELS: dict[str, tuple[Callable[..., None], ...]] = {
     ),
     "Tell the others": (membership.contact,),
     "Lost or stolen keys": (membership.revoke, membership.replace),
+    "Recover from a lost quorum": (refound.refound,),
     "Upgrade": (membership.upgrade, membership.adopt),
     "Set up without an invite": (show, sign, install, membership.apply),
 }

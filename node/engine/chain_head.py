@@ -15,6 +15,7 @@ from node.base.types import (
     OrgId,
     Transaction,
     chain_id,
+    predecessor_of,
 )
 from node.ledger import protocol, system
 from node.ledger.apply import Executed, Position, build_block, execute_block, members_at_head
@@ -37,6 +38,7 @@ class ChainHead:
     ) -> None:
         self.chain_id = chain_id(genesis.body)
         self.parameters = genesis.body.parameters
+        self._is_successor = predecessor_of(genesis.body) is not None
         self._org = org
         self._state = state
         self._verify = verify
@@ -72,6 +74,11 @@ class ChainHead:
     def reload_base(self) -> None:
         """Reload the lowest unpruned height after pruning."""
         self.base = self._chain.base()
+
+    @property
+    def awaits_snapshot(self) -> bool:
+        """Whether this member lacks the state that a refounding carried over. Blocks without it would reset budgets."""
+        return self._is_successor and self.height == 0
 
     @property
     def certificate(self) -> Certificate | None:

@@ -219,8 +219,9 @@ class ReplicaBase(ABC):
 
     @property
     def is_halted(self) -> bool:
-        """Whether this member accepts no further blocks, because of the operator's halt or an unsupported version."""
-        return self._permit.is_halted(self._head.height) or self.why_incompatible is not None
+        """Whether this member accepts no further blocks, for the operator's halt, a version or a missing state."""
+        head = self._head
+        return self._permit.is_halted(head.height) or self.why_incompatible is not None or head.awaits_snapshot
 
     @property
     def protocol(self) -> int:

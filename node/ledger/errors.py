@@ -9,6 +9,7 @@
         NewerProtocol    a chain that needs a newer version of Lepton
         Unprovable       something that this member does not store, or has pruned
         Untrusted        a proof, snapshot or backup that cannot be verified from the genesis
+        RefoundingRefused  a successor that this member must not sign or follow
 
 A contract that refuses a transaction in a valid block raises `Rejected`: see `node.ledger.contracts.contract`.
 """
@@ -83,6 +84,10 @@ class NewerProtocol(LedgerError):
 
 class Unprovable(LedgerError):
     """This member does not store the data that the proof needs."""
+
+
+class RefoundingRefused(LedgerError):
+    """The network cannot be refounded in this way; the message says why."""
 
 
 class Untrusted(LedgerError):

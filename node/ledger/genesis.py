@@ -13,6 +13,7 @@ from node.base.types import (
     Parameters,
     genesis_signing_bytes,
     is_cel_version,
+    predecessor_of,
 )
 from node.ledger import protocol
 from node.ledger.cards import TIME_MS_LIMIT, card_error
@@ -58,8 +59,10 @@ def verify_genesis(genesis: Genesis, verify: Verifier = crypto.verify) -> None:
         raise InvalidGenesis("a network needs at least one member")
     if any(first.body.org >= second.body.org for first, second in pairwise(body.cards)):
         raise InvalidGenesis("the cards are not in ascending order of organisation, or contain duplicates")
+    # A successor's founder can renew an expired TLS certificate only on the new chain.
+    valid_at_ms = body.time_ms if predecessor_of(body) is None else 0
     for card in body.cards:
-        if error := card_error(card, body.time_ms, verify):
+        if error := card_error(card, valid_at_ms, verify):
             raise InvalidGenesis(error[1])
     for kind in ("organisation_key", "node_key", "data_key", "tls_certificate"):
         if len({getattr(card.body, kind) for card in body.cards}) < len(body.cards):
@@ -78,7 +81,10 @@ def genesis_members(genesis: Genesis) -> MemberSet:
 
 
 def genesis_writes(genesis: Genesis) -> Writes:
-    """The state at height 0, as writes to an empty one."""
+    """The state at height 0, as writes to an empty one.
+
+    No block follows that of a refounded network. It only tells a member whom to ask for a snapshot.
+    """
     overlay = Overlay(MemoryState())
     members = genesis_members(genesis)
     overlay.put(HEAD_KEY, encode(Head(Height(0), genesis.body.time_ms)))

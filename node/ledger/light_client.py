@@ -23,6 +23,7 @@ from node.base.types import (
     header_digest,
     member_set_digest,
     parameters_digest,
+    predecessor_of,
 )
 from node.ledger.certificates import signers_needed, verify_final
 from node.ledger.errors import InvalidGenesis, Unprovable, Untrusted
@@ -104,7 +105,8 @@ def verify_headers(
         raise Untrusted(f"the genesis file is invalid: {error}") from error
     if len(steps) > STEPS_MAX:
         raise Untrusted(f"the path has {len(steps)} steps; the limit is {STEPS_MAX}")
-    chain, members, height = chain_id(genesis.body), genesis_members(genesis), 0
+    chain, members, predecessor = chain_id(genesis.body), genesis_members(genesis), predecessor_of(genesis.body)
+    height = 0 if predecessor is None else predecessor.height
     parameters = parameters_digest(genesis.body.parameters)
     trusted: list[Trusted] = []
     remaining = deque(steps)

@@ -11,6 +11,7 @@ key                           value
                               caught up; written only while there are candidates
 ``sys/set/<height>``          `MemberSet` from that height on; written at height 1 and at every change
 ``sys/nonce/<organisation>``  `NonceWindow`; kept after the organisation's removal, to prevent replays
+``sys/predecessor/<chain>``   empty; one for each earlier chain whose state a refounding carried over
 ============================  ==================================================================================
 """
 
@@ -27,6 +28,7 @@ HEAD_KEY = b"sys/head"
 MEMBERS_KEY = b"sys/members"
 PARAMETERS_KEY = b"sys/parameters"
 SET_PREFIX = b"sys/set/"
+ROOT_PREFIX = b"sys/recent/"
 
 ROOTS_MAX = 256
 """How many blocks a candidate may be behind when it shows that it is ready. A network of one member can make hundreds
@@ -133,7 +135,7 @@ def _quorums(stored: bytes) -> Quorums:
 
 def root_key(height: Height) -> bytes:
     """The key of the state root after this height. It is used again `ROOTS_MAX` blocks later."""
-    return b"sys/recent/%03d" % (height % ROOTS_MAX)
+    return ROOT_PREFIX + b"%03d" % (height % ROOTS_MAX)
 
 
 def root_at(reader: Readable, height: Height) -> Digest | None:
@@ -172,6 +174,11 @@ def members_among(sets: Iterable[tuple[bytes, bytes]], height: Height) -> Member
 @lru_cache(maxsize=SETS_READ_MAX)
 def _member_set(stored: bytes) -> MemberSet:
     return decode(MemberSet, stored)
+
+
+def predecessor_key(chain: Digest) -> bytes:
+    """The key that exists if the state was carried over from this chain."""
+    return f"{SYSTEM}/predecessor/{chain.hex()}".encode()
 
 
 def parameters(reader: Readable) -> Parameters:

@@ -22,6 +22,7 @@ from node.app.daemon.wiring import Wiring
 from node.app.folder.formats import record_folder_format, require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
+from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.environment import PRIORITY_VARIABLE
 from node.base.types import Genesis, OrgId, chain_id
@@ -78,6 +79,7 @@ def run_daemon(
         keys = MemberKeys(load_member_keys(root, ask_passphrase()))
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)
+        RetiredChain(folder, chain_id(genesis.body)).require_active()
         record_folder_format(folder)
         uvloop.run(_run(folder, settings, keys, genesis, services))
 

@@ -75,7 +75,7 @@ class StatusReader:
             "silent_until": replica.silent_until,
             "silent_because": replica.why_silent,
             "halt_at": replica.halt_at,
-            "halted": replica.is_halted,
+            "halted": replica.is_halted and (replica.halt_at, replica.why_incompatible) != (None, None),
             "unfit_because": replica.why_incompatible,
             **self._capability_status(),
             "device": self._device(),

@@ -28,6 +28,7 @@
     DIR/decisions/       approvals that wait for a second person, and who proposed what
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
     DIR/notifications/   what each destination has received
+    DIR/retired/         the chains that this member has left in a refounding
     DIR/audit/           the audit trail: who did what, and each use of this member's data
 """
 
@@ -61,8 +62,10 @@ from node.edge.compute.settings import Compute
 from node.ml.accounting import DEFAULT_DELTA
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 2\n"
-"""The latest format. A folder gets it with the first approval that has reading hints, such as `--missing`."""
+FOLDER_TAG = b"lepton folder 3\n"
+"""The latest format. A folder gets it when it retires a chain."""
+HINTS_FOLDER_TAG = b"lepton folder 2\n"
+"""A folder gets this format with the first approval that has reading hints, such as `--missing`."""
 FIRST_FOLDER_TAG = b"lepton folder 1\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
@@ -412,6 +415,7 @@ class Folder:
     withdrawals = _FolderPath("withdrawals")
     notifications = _FolderPath("notifications")
     audit = _FolderPath("audit")
+    retired = _FolderPath("retired")
 
 
 def read_settings(root: Path) -> Settings:

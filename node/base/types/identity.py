@@ -9,7 +9,7 @@ from functools import cached_property
 
 from node.base.codec import encode, versioned
 from node.base.crypto import digest
-from node.base.names import Digest, OrgId, PublicKey, Signature
+from node.base.names import Digest, Height, OrgId, PublicKey, Signature
 
 PROTOCOL_VERSION = 4
 """The latest version of the ledger's rules, at which new networks start. See `node.ledger.protocol`."""
@@ -114,6 +114,34 @@ class GenesisBody:
     def digest(self) -> Digest:
         """The chain's id."""
         return Digest(digest("lepton/genesis", encode(self)))
+
+
+@dataclass(frozen=True, slots=True)
+class Predecessor:
+    """The last block of the chain that a refounded network continues."""
+
+    chain: Digest
+    height: Height
+    block: Digest
+    carried_root: Digest
+    """The root of the state that was carried over."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class SuccessorBody(GenesisBody):
+    """The genesis of a refounded network. It lacks the state, because outsiders get it to verify proofs."""
+
+    predecessor: Predecessor
+
+    @cached_property
+    def digest(self) -> Digest:
+        """The chain's id."""
+        return Digest(digest("lepton/successor", encode(self, GenesisBody) + encode(self.predecessor)))
+
+
+def predecessor_of(body: GenesisBody) -> Predecessor | None:
+    """None unless the network was refounded."""
+    return body.predecessor if isinstance(body, SuccessorBody) else None
 
 
 @dataclass(frozen=True, slots=True)

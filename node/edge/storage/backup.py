@@ -24,7 +24,7 @@ from node.ledger import system
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.light_client import build_path
-from node.ledger.snapshot import SnapshotHead
+from node.ledger.snapshot import SnapshotHead, Subtree
 
 _TAG = b"lepton chain 1\n"
 _FRAME = struct.Struct(">BII")
@@ -105,7 +105,7 @@ def _contents(
 ) -> Iterator[tuple[FrameKind, bytes]]:
     height = reader.height()
     if reader.base() > 1 or _has_changed_cel_version(reader, height):
-        yield from _snapshot_frames(draft, reader, height)
+        yield from _snapshot_frames(draft, reader)
         return
     for at in range(1, height + 1):
         certified = reader.block(Height(at))
@@ -121,15 +121,21 @@ def _has_changed_cel_version(reader: SqliteReader, height: Height) -> bool:
     return any(version != first for since, version in adopted if since <= height)
 
 
-def _snapshot_frames(draft: Path, reader: SqliteReader, height: Height) -> Iterator[tuple[FrameKind, bytes]]:
+def snapshot_head(reader: SqliteReader, parts: tuple[Subtree, ...]) -> SnapshotHead:
+    """The head of a snapshot with these parts at the latest block that the frozen reader sees."""
+    height = reader.height()
     certified, receipts = reader.block(height), reader.receipts(height)
     assert certified is not None, "the latest block is stored"
     assert receipts is not None, "the latest block's receipts are stored"
+    path = build_path(system.set_history(reader), reader.certified_header, height)
+    return SnapshotHead(path, certified, receipts, parts)
+
+
+def _snapshot_frames(draft: Path, reader: SqliteReader) -> Iterator[tuple[FrameKind, bytes]]:
     scratch = draft.with_name(draft.name + ".sorted")
     # The head comes first and lists every part. Split the state twice, so that it need not fit in memory.
     parts = tuple(part for part, _ in state_chunks(scratch, reader))
-    path = build_path(system.set_history(reader), reader.certified_header, height)
-    yield FrameKind.HEAD, encode(SnapshotHead(path, certified, receipts, parts))
+    yield FrameKind.HEAD, encode(snapshot_head(reader, parts))
     for _, chunk in state_chunks(scratch, reader):
         yield FrameKind.CHUNK, chunk
 

@@ -21,9 +21,12 @@ from node.base.types import (
     GenesisBody,
     OrgId,
     Parameters,
+    Predecessor,
     Signature,
+    SuccessorBody,
     chain_id,
     genesis_signing_bytes,
+    predecessor_of,
 )
 from node.edge.storage.errors import FileDamaged, NotGenuine
 from node.edge.storage.files import PUBLIC_MODE, write_atomically
@@ -31,6 +34,8 @@ from node.edge.storage.formats import check_protocol
 from node.edge.storage.identity import check_card, decode_part, from_json, readable_card, to_json
 
 _GENESIS_FORMAT = "lepton genesis 1"
+_SUCCESSOR_FORMAT = "lepton genesis 2"
+"""Adds the predecessor of a refounded network."""
 _GENESIS_FILE_BYTES_MAX = 8 << 20
 
 
@@ -77,14 +82,18 @@ def write_genesis_draft(path: Path, body: GenesisBody, signatures: Mapping[OrgId
     content = {
         **_readable(body),
         "signatures": {org: base64.b64encode(given).decode() for org, given in sorted((signatures or {}).items())},
-        "genesis": base64.b64encode(encode(body)).decode(),
+        "genesis": base64.b64encode(encode(body, GenesisBody)).decode(),
     }
+    if (predecessor := predecessor_of(body)) is not None:
+        content["predecessor"] = base64.b64encode(encode(predecessor)).decode()
     write_atomically(path, to_json(content), mode=PUBLIC_MODE)
 
 
 def sign_genesis(path: Path, org: OrgId, organisation: Signer) -> GenesisDraft:
     """Add the organisation's signature to the file. Raises the same errors as `read_genesis_draft`."""
     draft = read_genesis_draft(path)
+    if predecessor_of(draft.body) is not None:
+        raise NotGenuine(f"{path} continues another network, so only lepton network refound may sign it")
     keys = {card.body.org: card.body.organisation_key for card in draft.body.cards}
     if keys.get(org) != organisation.public_key:
         raise NotGenuine(f"{path} does not list {org} with this organisation key: send your card to its author")
@@ -96,13 +105,18 @@ def sign_genesis(path: Path, org: OrgId, organisation: Signer) -> GenesisDraft:
 
 def read_genesis_draft(path: Path) -> GenesisDraft:
     """Read a genesis file and verify its signatures. Raises `FileMissing`, `FileDamaged`, `NotGenuine`."""
-    content = from_json(path, _GENESIS_FORMAT, _GENESIS_FILE_BYTES_MAX)
+    content = from_json(path, _SUCCESSOR_FORMAT, _GENESIS_FILE_BYTES_MAX)
     check_protocol(path, content.get("protocol"))
     body = decode_part(path, content, "genesis", GenesisBody)
+    if "predecessor" in content:
+        predecessor = decode_part(path, content, "predecessor", Predecessor)
+        body = SuccessorBody(
+            body.name, body.time_ms, body.cards, body.parameters, body.protocol, predecessor=predecessor
+        )
     given = content.pop("signatures", None)
     if content != _readable(body):
         raise NotGenuine(f"the readable part of {path} is not what was signed: ask for the file again")
-    if draft_genesis(body.name, body.time_ms, body.cards, body.parameters, body.protocol) != body:
+    if draft_genesis(body.name, body.time_ms, body.cards, body.parameters, body.protocol).cards != body.cards:
         raise NotGenuine(f"the cards in {path} are not in order: ask for the file again")
     return GenesisDraft(body, _checked_signatures(path, body, given))
 
@@ -132,11 +146,18 @@ def _checked_signatures(path: Path, body: GenesisBody, given: object) -> dict[Or
     return signatures
 
 
+def readable_predecessor(predecessor: Predecessor) -> dict[str, Any]:
+    """The old chain and its last block, for JSON."""
+    return {"chain": predecessor.chain.hex(), "height": predecessor.height, "block": predecessor.block.hex()}
+
+
 def _readable(body: GenesisBody) -> dict[str, Any]:
+    predecessor = predecessor_of(body)
     return {
-        "format": _GENESIS_FORMAT,
+        "format": _GENESIS_FORMAT if predecessor is None else _SUCCESSOR_FORMAT,
         "name": body.name,
         "chain": chain_id(body).hex(),
+        **({} if predecessor is None else {"continues": readable_predecessor(predecessor)}),
         "time_ms": body.time_ms,
         **({} if body.protocol == 1 else {"protocol": body.protocol}),
         "parameters": {name: getattr(body.parameters, name) for name in Parameters.__dataclass_fields__},

@@ -92,11 +92,14 @@ class FileVoteLog:
         self._broken = False
 
     @classmethod
-    def create(cls, path: Path, chain: Digest, files: Files = OS_FILES) -> None:
-        """Create an empty log. Raises `StoreError` if there is one: replacing it would lose what was signed."""
+    def create(cls, path: Path, chain: Digest, files: Files = OS_FILES, *, signed: Height = GENESIS_HEIGHT) -> None:
+        """Create an empty log, for a member that has signed nothing above the final block `signed`.
+
+        Raises `StoreError` if there is one: replacing it would lose what was signed.
+        """
         if path.exists():
             raise StoreError(f"{path} already exists: a vote log is created only once, when the member joins the chain")
-        os.close(replace_atomically(path, _head(chain, Silence()), mode=PRIVATE_MODE, files=files))
+        os.close(replace_atomically(path, _head(chain, Silence(signed)), mode=PRIVATE_MODE, files=files))
 
     @classmethod
     def open(cls, path: Path, chain: Digest, files: Files = OS_FILES) -> Self:

@@ -40,7 +40,7 @@ from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import DataSet
-from node.ledger.system import later_ms
+from node.ledger.system import later_ms, predecessor_key
 
 CHUNKS_MAX = 1 << 20
 """The maximum for one version: two terabytes."""
@@ -194,7 +194,9 @@ class VersionFetcher:
                     progress.download = replace(download, envelope=b"")
                     await asyncio.sleep(PAUSE_S)
                     continue
-                binding = binding_of(self._chain, basis, download.version)
+                # The ledger keeps the envelopes from before a refounding.
+                is_carried = self._state.get(predecessor_key(envelope.binding.chain)) is not None
+                binding = binding_of(envelope.binding.chain if is_carried else self._chain, basis, download.version)
                 version_key = open_version_key(self._data_private_keys(), envelope, binding)
             except EnvelopeRefused as error:
                 raise Stopped(f"{owner} sent an invalid key: {error}") from error

@@ -10,6 +10,7 @@ key                              value
 ``card/<organisation>``          `Card`: the newest
 ``standing/<organisation>``      `MemberStatus`: candidate, member, suspended or removed
 ``candidate/<organisation>``     empty; exists while the organisation is a candidate
+``absent/<organisation>``        empty; a refounding removed it, and it has not been admitted again
 ``certificates/<organisation>``  `Certificates`: the newest, and for a while the previous one
 ``overlap/<time>/<org>``         empty; when the previous certificate stops being valid
 ``key/<organisation>/<hex>``     `KnownKey`: every key of every accepted card, for ever
@@ -45,6 +46,7 @@ from node.ledger.contracts.membership.store import (
     cel_coming,
     cel_version_at,
     certificates_of,
+    departing,
     epoch,
     fingerprint,
     has_queue,
@@ -120,6 +122,7 @@ __all__ = [
     "certificates_of",
     "changes_max",
     "coming_members",
+    "departing",
     "end_overlaps",
     "epoch",
     "fingerprint",

@@ -159,7 +159,8 @@ def _check(context: Context, motion: Motion) -> None:
             if number <= current:
                 raise Rejected("not-newer", f"The network already uses protocol version {current}.")
         case Replace(card):
-            if not store.may_connect(context, card.body.org):
+            is_absent = context.get(store.absent_key(card.body.org)) is not None
+            if not (store.may_connect(context, card.body.org) or is_absent):
                 raise Rejected("not-a-member", "The organisation is not in the network; admit its card instead.")
             check_card(context, card)
         case _:
@@ -172,6 +173,7 @@ def _enact(context: Context, motion: Motion) -> None:
             if store.card_of(context, card.body.org) != card:
                 take_card(context, card)
             store.set_status(context, card.body.org, State.CANDIDATE, context.next_height)
+            context.delete(store.absent_key(card.body.org))
         case Suspend(org):
             accept_change(context, Departure(org, State.SUSPENDED))
         case Remove(org):

@@ -9,6 +9,7 @@ from node.ledger.contracts.contract import View, WritableView
 from node.ledger.contracts.membership.types import (
     Certificates,
     Change,
+    Departure,
     KnownKey,
     MemberStatus,
     OpenMotion,
@@ -146,6 +147,17 @@ def open_motions(membership: View) -> Iterator[tuple[Digest, OpenMotion]]:
 def queue(membership: View) -> list[tuple[str, Queued]]:
     """The accepted changes that are not in force yet, with their keys, in order."""
     return [(key, decode(Queued, value)) for key, value in membership.scan("queue/")]
+
+
+def departing(membership: View) -> dict[OrgId, State]:
+    """The members whose suspension or removal is queued, with the state that they will have."""
+    changes = (queued.change for _, queued in queue(membership))
+    return {change.org: change.state for change in changes if isinstance(change, Departure)}
+
+
+def absent_key(org: OrgId) -> str:
+    """The key that exists from a refounding without this organisation until it is admitted again."""
+    return f"absent/{org}"
 
 
 def has_queue(membership: View) -> bool:

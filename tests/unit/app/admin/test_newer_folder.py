@@ -61,7 +61,7 @@ def ledger_protocol_with_new_encodings(folder):
 
 
 def genesis_format(folder):
-    edit_json(folder / "genesis.json", format="lepton genesis 2", genesis="AA==")
+    edit_json(folder / "genesis.json", format="lepton genesis 3", genesis="AA==")
 
 
 def genesis_protocol(folder):
@@ -82,7 +82,7 @@ def vote_log(folder):
 
 
 def unmarked_files(folder):
-    (folder / "format").write_text("lepton folder 3\n")
+    (folder / "format").write_text("lepton folder 4\n")
     with (folder / "node.toml").open("a") as settings:
         settings.write("new_setting = 1\n")
     (folder / "vault/sets/budgeted/000001.json").write_text("{}")

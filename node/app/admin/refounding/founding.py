@@ -1,0 +1,279 @@
+"""A founder's steps: retire the old chain, sign the successor once all have retired, and install it once all signed."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from node.app.admin.backup import remove_database
+from node.app.admin.refounding.step import Refounding, Step, describe_block, last_votes, own_ledger
+from node.app.folder.retirement import NAME_DIGITS, RetiredChain
+from node.app.folder.settings import Folder
+from node.app.folder.users import Users
+from node.base.crypto import verify
+from node.base.ports import NewBase, Signer, Writes
+from node.base.types import (
+    CertifiedBlock,
+    Genesis,
+    Height,
+    OrgId,
+    PreparedBlock,
+    Signature,
+    final_votes,
+    genesis_signing_bytes,
+    vote_signing_bytes,
+)
+from node.core.consensus import height_of
+from node.edge.storage import (
+    FileMissing,
+    KeyName,
+    MemberKeys,
+    SnapshotFiles,
+    SqliteReader,
+    SqliteStore,
+    load_member_keys,
+    load_organisation_key,
+    read_genesis,
+)
+from node.edge.storage.files import sync_folder
+from node.edge.storage.refounding import read_record, take_snapshot, write_record
+from node.ledger import system
+from node.ledger.errors import RefoundingRefused, Untrusted
+from node.ledger.genesis import genesis_members, genesis_writes
+from node.ledger.refounding.record import (
+    Endorsement,
+    Record,
+    Retirement,
+    Snapshot,
+    Verified,
+    block_signing_bytes,
+    complete,
+    require_descendant,
+    retirement_signing_bytes,
+    verify_record,
+)
+from node.ledger.refounding.successor import Successor, is_majority
+
+
+@dataclass(frozen=True, slots=True)
+class Founder:
+    """Plans a founder's next step, while the caller holds the folder's lock.
+
+    Methods block, and raise `LedgerError`, `FileError` and `OSError`.
+    """
+
+    folder: Folder
+    org: OrgId
+    passphrase: str
+    file: Path
+
+    def plan(self, others: Sequence[OrgId]) -> Step:
+        """Continue the refounding in the file or, if there is none, start one with these other founders."""
+        founders = tuple(sorted({self.org, *others}))
+        record = read_record(self.file) if self.file.exists() else self._start(founders)
+        if others and record.founders != founders:
+            raise RefoundingRefused(f"{self.file} has the founders {', '.join(record.founders)}; leave out --with")
+        if self.org not in record.founders:
+            raise RefoundingRefused(
+                f"{self.org} is not among the founders in {self.file}; once they have finished, run this command with "
+                "their new genesis.json"
+            )
+        old = self._old_genesis(record)
+        retired = RetiredChain(self.folder, old.body.digest)
+        verified = self._verify(old, record)
+        if retired.successor is None and self.org in record.missing(record.endorsements):
+            return self._plan_unsigned(old, retired, record, verified)
+        return self._plan_signed(old, retired, record, verified.successor)
+
+    def _start(self, founders: tuple[OrgId, ...]) -> Record:
+        if (signed := RetiredChain(self.folder, read_genesis(self.folder.genesis).body.digest).record).exists():
+            return read_record(signed)
+        with own_ledger(self.folder) as ledger:
+            if ledger is None:
+                raise RefoundingRefused(
+                    f"{self.file} does not exist, and this member has no blocks to start it from: let another member "
+                    "start it, or first run lepton chain import"
+                )
+            return Record(founders, take_snapshot(ledger, self.folder.root))
+
+    def _old_genesis(self, record: Record) -> Genesis:
+        chain, current = record.snapshot.header.chain, read_genesis(self.folder.genesis)
+        if chain == current.body.digest:
+            return current
+        if (archived := RetiredChain(self.folder, chain).archive.genesis).exists():
+            return read_genesis(archived)
+        raise RefoundingRefused(f"{self.file} refounds another network than that of {self.folder.root}")
+
+    def _verify(self, old: Genesis, record: Record) -> Verified:
+        try:
+            return verify_record(old, record)
+        except Untrusted as error:
+            source = self.file if self.file.exists() else "this member's ledger"
+            raise Untrusted(f"{source} cannot be trusted: {error}") from error
+
+    def _plan_unsigned(self, old: Genesis, retired: RetiredChain, record: Record, verified: Verified) -> Step:
+        keys = MemberKeys(load_member_keys(self.folder.root, self.passphrase))
+        if (snapshot := self._highest(old, record, keys)) is not record.snapshot:
+            record = replace(record, snapshot=snapshot)
+            verified = self._verify(old, record)
+        successor, height = verified.successor, snapshot.header.height
+        organisation, node = self._signers(successor, keys)
+        if self.org in record.missing(record.retirements):
+            record = self._with_retirement(record, organisation)
+        can_sign = not record.missing(record.retirements)
+        votes = [vote for vote in last_votes(self.folder, old.body.digest) if height_of(vote) > height]
+        voted = height_of(votes[0]) if votes and can_sign else Height(0)
+        undecided = {describe_block(vote.block) for vote in votes if isinstance(vote, PreparedBlock)}
+        lost = [f"{block}, which this member voted for but no founder has as final" for block in sorted(undecided)]
+        if can_sign:
+            record = self._with_endorsement(record, successor, organisation, node)
+
+        def perform() -> None:
+            retired.retire()
+            if not self.folder.votes.exists():
+                Users(self.folder).revoke_all()
+            if can_sign:
+                retired.choose(successor.body.digest, signed=successor.block.header.height)
+            self._save(retired, record, successor)
+
+        question = (
+            f"Retire this chain for good, and sign its successor with {', '.join(record.founders)} as members?"
+            if can_sign
+            else f"Retire this chain, to refound it with {', '.join(record.founders)} as members?"
+        )
+        risks = self._risks(record, verified, voted)
+        return Step(_result(retired, record, successor, lost), perform, question, risks)
+
+    def _plan_signed(self, old: Genesis, retired: RetiredChain, record: Record, successor: Successor) -> Step:
+        """This member has checked a successor before, according to its folder or to its signature in the file."""
+        chain, current = successor.body.digest, read_genesis(self.folder.genesis).body.digest
+        if retired.successor not in (None, chain.hex()):
+            kept = f"; the file that it signed is {retired.record}" if retired.record.exists() else ""
+            raise RefoundingRefused(
+                f"this member has signed or followed successor {(retired.successor or '')[:NAME_DIGITS]}, and never "
+                f"signs a second one{kept}"
+            )
+        if current not in (old.body.digest, chain):
+            raise RefoundingRefused(f"{self.file} is from an earlier refounding; to start another, name a new file")
+        keys = MemberKeys(load_member_keys(self.folder.root, self.passphrase))
+        if current == chain:
+            if record.missing(record.endorsements) and retired.record.exists():
+                record = read_record(retired.record)
+            return Step(_result(retired, record, successor), partial(write_record, self.file, record))
+        organisation, node = self._signers(successor, keys)
+        if self.org in record.missing(record.retirements):
+            record = self._with_retirement(record, organisation)
+        if self.org in record.missing(record.endorsements):
+            record = self._with_endorsement(record, successor, organisation, node)
+
+        def perform() -> None:
+            retired.retire()
+            # If the folder doesn't know of the signature, it is from a backup, and the keys may have voted since.
+            retired.choose(chain, signed=None)
+            self._save(retired, record, successor)
+
+        question = "" if retired.successor else "Retire this chain for good, for the successor that this member signed?"
+        return Step(_result(retired, record, successor), perform, question)
+
+    def _highest(self, old: Genesis, record: Record, keys: MemberKeys) -> Snapshot:
+        """The record's snapshot if it continues this member's ledger, or this member's own if that is higher."""
+        snapshot, members = record.snapshot, genesis_members(old)
+        with own_ledger(self.folder) as ledger:
+            if ledger is not None:
+                own = ledger.certified_header(ledger.height())
+                assert own is not None, "the latest block is stored"
+                if own.header.height > snapshot.header.height and not record.endorsements:
+                    return take_snapshot(ledger, self.folder.root)
+                try:
+                    require_descendant(snapshot, own.header, system.set_history(ledger))
+                except RefoundingRefused as error:
+                    raise RefoundingRefused(f"{self.file} cannot be signed: {error}; start a new file") from error
+                members = system.quorums(ledger).next
+        if self.org not in members.keys and not _has_own_vote(snapshot, keys):
+            raise RefoundingRefused(
+                f"this member cannot check {self.file}: its own ledger ends before it joined, and it did not vote for "
+                "the file's block; first import a ledger that you trust with lepton chain import"
+            )
+        return snapshot
+
+    def _signers(self, successor: Successor, keys: MemberKeys) -> tuple[Signer, Signer]:
+        """The organisation key and the node key of this member's card in the successor."""
+        card = next(card.body for card in successor.body.cards if card.body.org == self.org)
+        node = keys.signer(card.node_key)
+        if (lacking := keys.lacking(card)) or node is None:
+            raise FileMissing(
+                f"{self.folder.root} lacks the {' and '.join(lacking)} key of its card on the ledger: restore it from "
+                "a newer backup, or let the others refound without this member"
+            )
+        return load_organisation_key(self.folder.root, self.passphrase, card.organisation_key), node
+
+    def _with_retirement(self, record: Record, organisation: Signer) -> Record:
+        header = record.snapshot.header
+        signature = Signature(organisation.sign(retirement_signing_bytes(header.chain, record.founders, header.height)))
+        return replace(record, retirements=(*record.retirements, Retirement(self.org, header.height, signature)))
+
+    def _with_endorsement(self, record: Record, successor: Successor, organisation: Signer, node: Signer) -> Record:
+        """The signatures stay in memory until the folder has recorded the successor."""
+        genesis = Signature(organisation.sign(genesis_signing_bytes(successor.body)))
+        endorsement = Endorsement(self.org, genesis, Signature(node.sign(block_signing_bytes(successor))))
+        return replace(record, endorsements=(*record.endorsements, endorsement))
+
+    def _risks(self, record: Record, verified: Verified, voted: Height) -> tuple[str, ...]:
+        risks, height = [], record.snapshot.header.height
+        if not is_majority(record.founders, verified.members):
+            (other,) = {*verified.members.orgs} - {self.org}
+            risks.append(f"one of two members is no majority, so {other} could also refound the network alone")
+        if not self.folder.votes.exists():
+            risks.append("this folder has no vote log, as after a restore, so it may already have signed a successor")
+        if voted > height + 1:
+            risks.append(f"this member voted at height {voted}, so final blocks after block {height} would be lost")
+        return tuple(risks)
+
+    def _save(self, retired: RetiredChain, record: Record, successor: Successor) -> None:
+        if record.endorsements:
+            write_record(retired.record, record)
+        write_record(self.file, record)
+        if not record.missing(record.endorsements):
+            genesis, first = complete(record, successor)
+            retired.switch(genesis, partial(_create_ledger, self.folder, genesis, first, successor.writes))
+
+
+def _result(retired: RetiredChain, record: Record, successor: Successor, lost: Sequence[str] = ()) -> Refounding:
+    unretired, unsigned = record.missing(record.retirements), record.missing(record.endorsements)
+    return Refounding(
+        state="retired" if unretired and unsigned else "signed" if unsigned else "installed",
+        founders=record.founders,
+        is_founder=True,
+        waiting_for=unsigned and (unretired or unsigned),
+        height=record.snapshot.header.height,
+        chain=None if unretired and unsigned else successor.body.digest.hex(),
+        not_carried=(*successor.ended, *lost),
+        archive=str(retired.archive.root),
+    )
+
+
+def _has_own_vote(snapshot: Snapshot, keys: MemberKeys) -> bool:
+    """Whether this member's daemon executed the block. Unlike a trust path, earlier members cannot forge that."""
+    certificate, header = snapshot.head.certified.certificate, snapshot.header
+    kind, round_ = final_votes(certificate)
+    message = vote_signing_bytes(header.chain, kind, header.height, round_, header.digest)
+    own = [key.public for key in keys.held if key.name is KeyName.NODE]
+    return any(verify(key, message, signed.signature) for key in own for signed in certificate.signatures)
+
+
+def _create_ledger(folder: Folder, genesis: Genesis, first: CertifiedBlock, writes: Writes) -> None:
+    """Start the ledger as if from a snapshot, and store that snapshot for members that join later."""
+
+    async def create(path: Path) -> None:
+        async with await SqliteStore.open(path, genesis.body.digest, genesis_writes(genesis)) as store:
+            await store.replace(NewBase(first, (), (), lambda: iter([writes])))
+
+    if not folder.ledger.exists():
+        draft = folder.ledger.with_name("importing.sqlite")
+        remove_database(draft)
+        asyncio.run(create(draft))
+        draft.rename(folder.ledger)
+        sync_folder(folder.root)
+    if not (snapshots := SnapshotFiles(folder.snapshots)).heights():
+        snapshots.make(SqliteReader(folder.ledger, frozen=True), lambda: False)

@@ -1,0 +1,227 @@
+"""Real daemons lose a member for good, and refound their network from the command line.
+
+`tests/unit/app/admin/test_refounding.py` has the founders that don't cooperate, and the interruptions.
+"""
+
+import asyncio
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from node.app.folder.settings import Folder
+from node.base.codec import encode
+from node.base.types import Digest
+from node.cli.main import lepton as application
+from node.ledger.apply import members_at_head
+from node.ledger.contracts.sharing import Register
+from node.local.processes import wipe
+from tests.tools.trial_rows import trial_rows, write_trial
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+WAIT_S = 150
+RECIPE = {
+    "label": "disease",
+    "columns": [{"kind": "numeric", "name": "age", "range": [18, 110]}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": 64, "optimiser": "sgd", "learning_rate": 0.5},
+    "seed": 0,
+}
+
+
+class Network:
+    """The daemons, and the command line of each."""
+
+    def __init__(self, site):
+        self.site, self.root = site, site.root
+
+    def run(self, org, *words):
+        done = CliRunner().invoke(application, ["--dir", str(self.site.folder(org)), *map(str, words)])
+        assert done.exit_code == 0, f"{words}: {done.exception!r} {done.output}"
+        return done.stdout
+
+    def json(self, org, *words):
+        return json.loads(self.run(org, *words, "--json"))
+
+    def until(self, holds, what, orgs=None):
+        return asyncio.run(self.site.until(holds, what, WAIT_S, orgs))
+
+    def publish(self, org, *words):
+        """Returns the transaction's id, once every member has its block."""
+        outcome = self.json(org, *words)
+        self.until(lambda all_: min(s["height"] for s in all_.values()) >= outcome["height"], "a block")
+        return outcome["transaction"]
+
+    def add_data(self, org, name, seed):
+        file = write_trial(self.root / f"{org}-{name}.csv", trial_rows(seed))
+        self.run(org, "data", "add", file, "--name", name, "--label", "disease", "--purpose", "tests", "--yes")
+        return file
+
+    def start_job(self, epsilon, rounds):
+        file = self.root / "job.json"
+        terms = {"name": "risk", "purpose": "tests", "rounds": rounds, "privacy": {"epsilon": epsilon}}
+        file.write_text(json.dumps({**terms, "recipe": RECIPE}))
+        job = self.publish("north", "job", "propose", file, "--yes")
+        for org in self.site.orgs:
+            self.publish(org, "job", "approve", job, "--dataset", "patients", "--yes")
+        return job
+
+    def budget(self, org):
+        (budget,) = self.json(org, "privacy", "show", "patients")
+        return budget["spent_epsilon"], {charge["job"]: charge["epsilon"] for charge in budget["charges"]}
+
+    def lose(self, org):
+        self.site.kill(org)
+        self.site.orgs = tuple(other for other in self.site.orgs if other != org)
+
+    def admit(self, org, voters):
+        self.run(org, "network", "join", self.run(voters[0], "network", "invite").strip())
+        self.publish(voters[0], "network", "admit", org)
+        for voter in voters[1:]:
+            self.publish(voter, "network", "admit", self.site.folder(org) / "card.json")
+        self.site.launch(org)
+        self.site.orgs = tuple(sorted((*self.site.orgs, org)))
+
+        def votes(_):
+            with self.site.reading(org) as reader:
+                return reader.height() > 0 and org in members_at_head(reader).keys
+
+        self.until(votes, f"{org} to vote")
+
+    def init(self, org):
+        secret = self.root / "passphrase"
+        secret.write_text("several words that nobody guesses")
+        secret.chmod(0o600)
+        self.run(org, "init", "--org", org, "--listen", "127.0.0.1:0", "--passphrase-file", secret)
+
+
+async def register(site, org):
+    async with site.client(org) as client:
+        return await client.submit("sharing", "register", encode(Register("rows", Digest(bytes(32)))), wait_s=1.0)
+
+
+@pytest.fixture
+def found(tmp_path_factory, tools):
+    sites = []
+
+    def start(*orgs):
+        sites.append(site := tools.Site(tmp_path_factory.mktemp("net"), orgs))
+        site.found("trial")
+        asyncio.run(site.start())
+        return Network(site)
+
+    yield start
+    for site in sites:
+        site.stop()
+        tools.assert_clean(site.logs())
+
+
+def test_two_of_three_refound_admit_a_third_and_train_with_their_budgets_intact(found, tools):
+    net = found("east", "north", "west")
+    site, root = net.site, net.root
+    for seed, org in enumerate(site.orgs):
+        net.add_data(org, "patients", seed)
+        net.publish(org, "privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    finished = net.start_job(epsilon=2, rounds=2)
+    net.run("north", "job", "watch", finished)
+    net.run("north", "model", "card", finished, "--out", root / "card.html")
+    shared = net.add_data("north", "shared", 7)
+    net.publish("north", "data", "authorize", "shared", "--to", "east", "--yes")
+    net.run("east", "data", "fetch", "north/shared", "--yes")
+    net.add_data("north", "withdrawn", 8)
+    net.publish("north", "data", "authorize", "withdrawn", "--to", "east", "--yes")
+    running = net.start_job(epsilon=4, rounds=1000)
+    net.until(lambda all_: (all_["north"]["training_round"] or 0) >= 2, "the job to train")
+    net.lose("west")
+    before = {org: net.budget(org) for org in site.orgs}
+    site.stop()
+    net.run("north", "data", "unauthorize", "withdrawn", "--to", "east")
+    shutil.rmtree(site.folder("east") / "vault" / "received")
+
+    file = root / "trial.refounding"
+    steps = [net.json("north", "network", "refound", file, "--with", "east", "--yes")]
+    refusal = tools.refused("--dir", site.folder("north"), "run")
+    steps += [net.json(org, "network", "refound", file, "--yes") for org in ("east", "north", "east")]
+    asyncio.run(site.start())
+
+    assert [step["state"] for step in steps] == ["retired", "signed", "installed", "installed"]
+    assert "has retired chain" in refusal
+    assert f"running job {running[:8]} (risk), whose privacy cost is not refunded" in steps[-1]["not_carried"]
+    assert {org: net.budget(org) for org in site.orgs} == before
+    assert before["north"][1] == {finished: 2, running: 4}
+    assert "the network was refounded" in net.run("east", "job", "show", running)
+    tools.wait_for(lambda: not any((site.folder("north") / "withdrawals").iterdir()), "the pending withdrawal")
+    asyncio.run(site.same_head())
+    assert tools.raised("--dir", site.folder("east"), "data", "fetch", "north/withdrawn", "--yes")
+    # This key was sealed on the old chain.
+    net.run("east", "data", "fetch", "north/shared", "--yes")
+    net.run("east", "data", "extract", "north/shared", "--to", root / "fetched")
+    assert (root / "fetched" / shared.name).read_bytes() == shared.read_bytes()
+
+    net.init("south")
+    net.admit("south", ("north", "east"))
+    net.add_data("south", "patients", 9)
+    again = net.start_job(epsilon=3, rounds=2)
+    net.run("north", "job", "watch", again)
+    heads = asyncio.run(site.same_head())
+
+    assert net.json("south", "job", "show", again)["state"] == "done"
+    assert net.budget("north")[1] == {finished: 2, running: 4, again: 3}
+    assert net.json("south", "privacy", "show", "north/patients")[0]["spent_epsilon"] == net.budget("north")[0]
+    with pytest.raises(AssertionError, match="budget"):
+        net.start_job(epsilon=7, rounds=2)
+    assert heads["north"]["chain"] == steps[-1]["chain"]
+    archive = Path(steps[-1]["archive"])
+    assert tools.lepton_json("verify", root / "card.html", "--genesis", archive / "genesis.json")["holds"]
+    assert "is valid" in net.run(archive, "chain", "verify")
+    for job in (finished, running, again):
+        net.run("north", "model", "card", job, "--out", root / f"{job}.html")
+        assert net.json("south", "verify", root / f"{job}.html", "--genesis", site.folder("south") / "genesis.json")
+    for org in site.orgs:
+        assert "is valid" in net.run(org, "chain", "verify")
+
+
+def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(found, tools):
+    net = found("east", "north")
+    site, root = net.site, net.root
+    net.add_data("east", "patients", 1)
+    net.publish("east", "privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    net.lose("east")
+    site.stop()
+    shutil.copytree(site.folder("north"), root / "backup")
+    wipe(Folder(root / "backup"))
+
+    file = root / "trial.refounding"
+    refusal = tools.raised("--dir", site.folder("north"), "network", "refound", file, "--yes")
+    net.run("north", "network", "refound", file, "--accept-fork", "--yes")
+    asyncio.run(site.start())
+    genesis = shutil.copy(site.folder("north") / "genesis.json", root / "successor.json")
+    net.run("east", "network", "refound", genesis, "--accept-fork", "--yes")
+    net.admit("east", ("north",))
+    net.publish("east", "privacy", "budget", "patients", "--epsilon", 6, "--yes")
+
+    site.end("north")
+    shutil.rmtree(site.folder("north"))
+    (root / "backup").rename(site.folder("north"))
+    net.run("north", "network", "refound", genesis, "--accept-fork", "--yes")
+    # Without the carried state, it must not start a chain of its own, even if it is allowed to vote.
+    site.launch("north")
+    net.until(lambda _: True, "the restored daemon", ["north"])
+    net.run("north", "recover", "--yes")
+    stateless = asyncio.run(register(site, "north"))
+    site.end("north")
+    wipe(Folder(site.folder("north")))
+    net.run("east", "chain", "export", root / "east.chain")
+    net.run("north", "chain", "import", root / "east.chain")
+    site.launch("north")
+    silent = asyncio.run(site.same_head())["north"]["silent_because"]
+    net.run("north", "recover", "--yes")
+    net.publish("east", "privacy", "budget", "patients", "--epsilon", 5, "--yes")
+
+    assert "east could also refound the network alone" in refusal
+    assert not stateless.final
+    assert "vote log" in silent
+    assert net.json("north", "privacy", "show", "east/patients")[0]["epsilon"] == 5

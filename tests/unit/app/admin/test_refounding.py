@@ -1,0 +1,417 @@
+"""`lepton network refound` on stopped folders: what carries over, founders that cheat, backups and interruptions."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from node.app.folder.lock import exclusive_lock
+from node.app.folder.settings import Folder
+from node.base.codec import decode, encode
+from node.base.errors import EXPLAINED
+from node.base.types import (
+    ZERO_DIGEST,
+    Certificate,
+    PeerMessage,
+    PreparedBlock,
+    genesis_signing_bytes,
+)
+from node.cli.main import lepton
+from node.edge.storage import FileVoteLog, SqliteReader, read_genesis, sign_card, write_genesis_draft
+from node.edge.storage.refounding import read_record, take_snapshot, write_record
+from node.ledger import protocol
+from node.ledger.contracts import membership, privacy, sharing
+from node.ledger.contracts.registry import CONTRACTS
+from node.ledger.errors import RefoundingRefused
+from node.ledger.overlay import Overlay
+from node.ledger.refounding.carry import RULES
+from node.ledger.refounding.record import Endorsement, Record, block_signing_bytes, verify_record
+from node.ledger.refounding.successor import derive_successor
+from node.ledger.snapshot import Chunk
+from tests.tools.stopped_network import StoppedNetwork
+
+ROOT = Path(__file__).resolve().parents[4]
+TRIO = ("ada", "bob", "cid")
+DAY_MS = 86_400_000
+
+
+def invoke(folder, *words):
+    return CliRunner().invoke(lepton, ["--dir", str(folder), *map(str, words)])
+
+
+def run(folder, *words):
+    done = invoke(folder, *words)
+    assert done.exit_code == 0, f"{done.exception!r} {done.output}"
+    return done.stdout
+
+
+def error_of(folder, *words):
+    done = invoke(folder, *words)
+    assert isinstance(done.exception, EXPLAINED), f"{done.exception!r} {done.output}"
+    return str(done.exception)
+
+
+def step(root, org, *words, file="file"):
+    return json.loads(run(root / org, "network", "refound", root / file, *words, "--yes", "--json"))
+
+
+def refusal(root, org, *words, file="file"):
+    """The error of a step, which must leave the member's folder and the file as they were."""
+    before = contents(root)
+    message = error_of(root / org, "network", "refound", root / file, *words, "--yes")
+    assert contents(root) == before
+    return message
+
+
+def contents(root):
+    files = (path for path in root.rglob("*") if path.is_file() and not path.name.endswith(("-shm", "-wal", ".lock")))
+    # Opening a vote log cuts off its preallocated zeros.
+    return {path: path.read_bytes().rstrip(b"\0") for path in files}
+
+
+def refound(root, first, *others, file="file"):
+    """Pass the file round until all have installed the successor. Returns the last result."""
+    step(root, first, *(word for org in others for word in ("--with", org)), file=file)
+    return [step(root, org, file=file) for org in (*others, first, *others, first, *others)][-1]
+
+
+def state_of(folder):
+    with closing(SqliteReader(Folder(folder).ledger, frozen=True)) as reader:
+        return dict(reader.scan(b""))
+
+
+def snapshot_of(folder):
+    with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
+        return take_snapshot(reader, folder.root)
+
+
+def set_budget(net, org, limit):
+    net.call(org, privacy.NAME, "set-budget", privacy.SetBudget(f"{org}/rows", limit, "1e-05"))
+
+
+@pytest.fixture
+def net(tmp_path):
+    network = StoppedNetwork(tmp_path / "net", TRIO)
+    for org in TRIO:
+        network.call(org, sharing.NAME, "register", sharing.Register("rows", ZERO_DIGEST))
+        set_budget(network, org, 1_000)
+    return network
+
+
+def test_every_contract_has_a_rule():
+    assert set(RULES) == set(CONTRACTS)
+
+
+def test_unknown_privacy_entries_are_kept_and_those_of_an_unknown_contract_stop_the_refounding(net):
+    state = Overlay(net.state)
+    state.put(b"privacy/later/ada/rows", b"7")
+    arguments = net.genesis.body, net.last.block.header, state, ("ada", "bob")
+
+    assert (b"privacy/later/ada/rows", b"7") in derive_successor(*arguments).writes.state
+    state.put(b"notices/notice/ada", b"")
+    with pytest.raises(RefoundingRefused, match="no rule to carry over b'notices/"):
+        derive_successor(*arguments)
+
+
+@pytest.mark.parametrize("order", [("ada", "bob"), ("bob", "ada")])
+def test_the_successor_follows_the_highest_block_of_any_founder(net, order):
+    net.storing = ["bob", "cid"]
+    set_budget(net, "cid", 5)
+    net.storing = ["cid"]
+    last = net.last.block
+    set_budget(net, "cid", 4)
+
+    result = refound(net.root, *order)
+
+    predecessor = read_genesis(net.folder("ada").genesis).body.predecessor
+    assert (result["height"], predecessor.block) == (last.header.height, last.digest)
+    assert state_of(net.root / "ada") == state_of(net.root / "bob")
+    net.resume_from("ada", ("ada", "bob"))
+    assert privacy.budget(net.state, "cid/rows").limit == 5
+    assert result["not_carried"] == ["the membership of cid, whose name stays reserved"]
+    assert step(net.root, "cid", file="ada/genesis.json")["not_carried"] == ["block 8 (privacy.set-budget by cid)"]
+
+
+def test_a_block_that_is_only_in_the_vote_log_is_listed_and_a_later_one_needs_acceptance(net):
+    def log(org, block):
+        async def append():
+            votes = FileVoteLog.open(net.folder(org).votes, block.header.chain)
+            prepared = PreparedBlock(block, Certificate(block.header.height, 0, block.digest, ()))
+            await votes.append(block.header.height, [encode(prepared, PeerMessage)])
+            await votes.close()
+
+        asyncio.run(append())
+
+    net.storing = []
+    log("ada", net.extend(net.sign("cid", privacy.NAME, "remove-budget", privacy.RemoveBudget("cid/rows"))).block)
+    log("bob", net.build().block)
+    first = step(net.root, "ada", "--with", "bob")
+
+    assert first["not_carried"][-1].startswith("block 7 (privacy.remove-budget by cid), which this member voted for")
+    assert "voted at height 8, so final blocks after block 6 would be lost" in refusal(net.root, "bob")
+    assert step(net.root, "bob", "--accept-fork")["state"] == "signed"
+    assert step(net.root, "ada")["state"] == "installed"
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ((), "takes 2 of the 3 members"),
+        (("--accept-fork",), "takes 2 of the 3 members"),
+        (("--with", "ada"), "takes 2 of the 3 members"),
+        (("--with", "eve"), "'eve' is not a member"),
+        (("--with", "bob", "--with", "cid"), "are a quorum"),
+    ],
+)
+def test_the_founders_must_be_a_majority_and_no_quorum(net, words, expected):
+    assert expected in refusal(net.root, "ada", *words)
+
+
+def test_half_of_four_members_cannot_refound(tmp_path):
+    net = StoppedNetwork(tmp_path, (*TRIO, "dot"))
+    net.extend()
+
+    assert "takes 3 of the 4" in refusal(tmp_path, "ada", "--with", "bob", "--accept-fork")
+
+
+def test_nothing_happens_without_confirmation_or_beside_a_daemon(net):
+    words = ["--dir", str(net.root / "ada"), "network", "refound", str(net.root / "file"), "--with", "bob"]
+
+    declined = CliRunner().invoke(lepton, words, input="n\n")
+    with exclusive_lock(net.folder("ada")):
+        assert "stop it first" in refusal(net.root, "ada", "--with", "bob")
+
+    assert "Does not carry over: the membership of cid" in declined.output
+    assert "cancelled" in str(declined.exception)
+    assert not net.folder("ada").retired.exists()
+
+
+def test_a_false_state_is_refused(net):
+    step(net.root, "ada", "--with", "bob")
+    record = read_record(net.root / "file")
+    entries = decode(Chunk, record.snapshot.chunks[0]).entries
+    without_budgets = Chunk(tuple(entry for entry in entries if not entry.key.startswith(b"privacy/budget/bob")))
+    write_record(
+        net.root / "file", replace(record, snapshot=replace(record.snapshot, chunks=(encode(without_budgets),)))
+    )
+
+    assert "a chunk does not match" in refusal(net.root, "bob")
+
+
+def test_a_signature_of_a_successor_with_another_state_is_refused(net):
+    state = Overlay(net.state)
+    state.delete(b"privacy/budget/bob/rows")
+    forged = derive_successor(net.genesis.body, net.last.block.header, state, ("ada", "bob"))
+    genesis = net.organisation("ada").sign(genesis_signing_bytes(forged.body))
+    endorsement = Endorsement("ada", genesis, net.node("ada").sign(block_signing_bytes(forged)))
+    write_record(net.root / "file", Record(("ada", "bob"), snapshot_of(net.folder("ada")), (), (endorsement,)))
+    write_genesis_draft(net.root / "forged.json", forged.body, {"ada": genesis})
+
+    assert "ada signed another successor" in refusal(net.root, "bob")
+    assert "only lepton network refound" in error_of(net.root / "bob", "network", "sign", net.root / "forged.json")
+    assert "not signed by bob" in refusal(net.root, "bob", file="forged.json")
+
+
+def test_an_older_block_is_refused(net):
+    older = snapshot_of(net.folder("ada"))
+    set_budget(net, "bob", 5)
+    step(net.root, "bob", "--with", "ada")
+    write_record(net.root / "swapped", replace(read_record(net.root / "file"), snapshot=older))
+    successor = verify_record(net.genesis, record := Record(("ada", "bob"), older)).successor
+    genesis = net.organisation("ada").sign(genesis_signing_bytes(successor.body))
+    endorsement = Endorsement("ada", genesis, net.node("ada").sign(block_signing_bytes(successor)))
+    write_record(net.root / "signed", replace(record, endorsements=(endorsement,)))
+
+    assert "it ends at block 6, but bob has 7" in refusal(net.root, "bob", file="swapped")
+    assert "it ends at block 6, but this member has block 7" in refusal(net.root, "bob", file="signed")
+
+
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_a_history_that_the_sole_founder_forged_is_refused(tmp_path, has_ledger):
+    net = StoppedNetwork(tmp_path / "net", ["ada"])
+    for org in ("bob", "cid"):
+        net.admit(org)
+    net.extend()
+    # With its first key alone, ada makes a longer chain, in which its puppets outvote bob.
+    forged = StoppedNetwork(tmp_path / "forged", ["ada"])
+    shutil.rmtree(forged.root / "ada")
+    for org in ("ada", "bob"):
+        shutil.copytree(net.root / org, forged.root / org, ignore=shutil.ignore_patterns("ledger.sqlite*"))
+    forged.start(net.genesis, ["ada"])
+    for org in ("al", "alf", "amy", "bob"):
+        forged.admit(org)
+    forged.extend()
+    write_record(net.root / "file", Record(("ada", "al", "bob"), snapshot_of(forged.folder("ada"))))
+    if not has_ledger:
+        net.folder("bob").ledger.unlink()
+
+    message = refusal(net.root, "bob")
+
+    assert ("from another history" if has_ledger else "did not vote for the file's block") in message
+
+
+def test_a_member_signs_only_one_successor(net):
+    step(net.root, "ada", "--with", "bob")
+    signed = step(net.root, "bob")
+    step(net.root, "cid", "--with", "bob", file="second")
+
+    assert f"successor {signed['chain'][:16]}, and never signs a second" in refusal(net.root, "bob", file="second")
+    assert "cannot go back" in refusal(net.root, "bob", "--cancel")
+    assert "not among the founders" in refusal(net.root, "cid")
+    step(net.root, "ada")
+    step(net.root, "bob")
+    assert "never signs a second" in refusal(net.root, "bob", file="second")
+
+
+def test_a_retirement_keeps_the_daemon_out_until_it_is_cancelled(net):
+    step(net.root, "ada", "--with", "bob")
+
+    assert "has retired chain" in error_of(net.root / "ada", "run")
+    assert net.folder("ada").format.read_text() == "lepton folder 3\n"
+    run(net.root / "ada", "network", "refound", "--cancel")
+    assert not any(net.folder("ada").retired.iterdir())
+    set_budget(net, "ada", 5)
+    net.storing = ["ada"]
+    set_budget(net, "ada", 4)
+    step(net.root, "bob")
+    assert "but this member has block 8" in refusal(net.root, "ada")
+
+
+@pytest.mark.parametrize("cut", [0, 30, -1])
+def test_a_damaged_file_is_refused(net, cut):
+    step(net.root, "ada", "--with", "bob")
+    (net.root / "file").write_bytes((net.root / "file").read_bytes()[:cut])
+
+    assert ("damaged" if cut else "not a refounding file") in refusal(net.root, "bob")
+
+
+def test_a_lost_file_is_written_again(net):
+    step(net.root, "ada", "--with", "bob")
+    step(net.root, "bob")
+    (net.root / "file").unlink()
+
+    assert step(net.root, "bob")["waiting_for"] == ["ada"]
+    assert step(net.root, "ada")["state"] == "installed"
+
+
+def test_a_backup_from_before_neither_signs_silently_nor_votes_with_a_new_log(net, tmp_path):
+    backup = shutil.copytree(net.root / "bob", tmp_path / "backup")
+    chain = refound(net.root, "ada", "bob")["chain"]
+    step(net.root, "cid", "--with", "bob", file="second")
+
+    for file in ("file", "ada/genesis.json"):
+        net.restore("bob", backup)
+        assert "may already have signed a successor" in refusal(net.root, "bob", file="second")
+        assert step(net.root, "bob", file=file)["chain"] == chain
+        assert not net.folder("bob").votes.exists()
+        assert "never signs a second" in refusal(net.root, "bob", file="second")
+
+
+def test_an_absent_member_follows_only_a_successor_of_its_chain_that_a_majority_signed(net, tmp_path):
+    other = StoppedNetwork(tmp_path / "other", TRIO)
+    other.extend()
+    refound(other.root, "ada", "bob")
+    body = derive_successor(net.genesis.body, net.last.block.header, net.state, ("ada", "bob")).body
+    alone = replace(body, cards=body.cards[:1])
+    write_genesis_draft(net.root / "alone", alone, {"ada": net.organisation("ada").sign(genesis_signing_bytes(alone))})
+
+    assert "does not continue the network" in refusal(net.root, "cid", file=other.folder("ada").genesis)
+    assert "refounds another network" in refusal(net.root, "ada", file=other.root / "file")
+    assert "only 1 of the 3 members" in refusal(net.root, "cid", file="alone")
+
+
+def test_an_absent_name_is_reserved_for_its_keys_or_a_replacement(net):
+    old = net.card("cid")
+    renewed = sign_card(net.organisation("cid"), replace(old.body, sequence=5))
+    net.call("ada", membership.NAME, "present", membership.Present(renewed, None))
+    net.vote(membership.Revoke("cid", old.body.data_key))
+    refound(net.root, "ada", "bob")
+    net.resume_from("ada", ("ada", "bob"))
+    shutil.rmtree(net.root / "cid")
+    net.create("cid")
+    fresh = sign_card(net.organisation("cid"), replace(net.card("cid").body, sequence=6))
+
+    net.vote(membership.Admit(fresh), "name-taken")
+    net.vote(membership.Admit(old), "old-card")
+    net.vote(membership.Admit(renewed), "revoked-key")
+    net.vote(membership.Replace(fresh))
+    net.vote(membership.Admit(fresh))
+    net.vote(membership.Remove("cid"))
+    net.vote(membership.Replace(fresh), "not-a-member")
+
+
+def test_a_member_that_was_leaving_is_no_founder_and_its_name_cannot_be_replaced(net):
+    net.call("cid", membership.NAME, "leave", membership.Leave())
+
+    assert "cid was leaving" in refusal(net.root, "ada", "--with", "cid")
+    refound(net.root, "ada", "bob")
+    net.resume_from("ada", ("ada", "bob"))
+    net.vote(membership.Replace(net.card("cid")), "not-a-member")
+
+
+def test_a_network_is_refounded_twice_from_pruned_ledgers_and_with_expired_certificates(net):
+    net.extend(after_ms=800 * DAY_MS)
+    run(net.root / "ada", "chain", "prune", "--keep", 1)
+    first = refound(net.root, "ada", "bob")
+    shutil.copy(net.folder("ada").genesis, net.root / "first.json")
+
+    second = step(net.root, "bob", "--accept-fork", file="second")
+
+    assert (second["state"], second["height"]) == ("installed", first["height"] + 1)
+    net.resume_from("bob", ["bob"])
+    assert privacy.budget(net.state, "cid/rows").limit == 1_000
+    net.call(
+        "bob", membership.NAME, "support", membership.Support(membership.Revoke("cid", net.card("cid").body.node_key))
+    )
+    for folder in (net.root / "bob", *net.folder("bob").retired.iterdir()):
+        assert "is valid" in run(folder, "chain", "verify")
+    assert "in turn" in refusal(net.root, "cid", file="bob/genesis.json")
+    step(net.root, "cid", file="first.json")
+    assert step(net.root, "cid", "--accept-fork", file="bob/genesis.json")["chain"] == second["chain"]
+
+
+@pytest.mark.parametrize("version", [1, 2, 3])
+def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
+    net = StoppedNetwork(tmp_path, TRIO, version)
+    net.extend()
+    refound(tmp_path, "ada", "bob")
+    net.resume_from("ada", ("ada", "bob"))
+
+    assert protocol.in_force(net.state) == version
+    for org in ("ada", "bob"):
+        net.call(org, membership.NAME, "upgrade", membership.Upgrade(protocol.LATEST))
+    assert protocol.in_force(net.state) == protocol.LATEST
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("killed", range(5))
+def test_a_step_that_is_killed_at_any_change_can_be_repeated(net, tmp_path, killed):
+    steps = [("ada", "file", "--with", "bob"), ("bob", "file"), ("ada", "file"), ("bob", "file")]
+    steps.append(("cid", "ada/genesis.json"))
+    old = state_of(net.root / "ada")
+    for org, file, *words in steps[:killed]:
+        step(net.root, org, *words, file=file)
+    org, *words = steps[killed]
+    command = [sys.executable, "-m", "tests.tools.interrupted", net.root, "--dir", org, "network", "refound", *words]
+    subprocess.run([*command, "--yes"], cwd=ROOT, check=True, capture_output=True)
+    copies, outcomes = sorted(tmp_path.glob("net-*")), set()
+
+    for root in copies:
+        for later, file, *words in steps[killed:]:
+            result = step(root, later, *words, file=file)
+        folder = Folder(root / org)
+        asyncio.run(FileVoteLog.open(folder.votes, bytes.fromhex(result["chain"])).close())
+        assert folder.votes.exists()
+        assert state_of(next(folder.retired.iterdir())) == old
+        assert org == "cid" or ("is valid" in run(folder.root, "chain", "verify") and any(folder.snapshots.glob("7/*")))
+        outcomes.add(folder.genesis.read_bytes())
+
+    assert len(copies) > 5
+    assert len(outcomes) == 1
