@@ -38,6 +38,18 @@ def test_the_sandbox_needs_only_an_unmasked_proc():
     assert sandbox_failure(UNMASK, *HARDENED) == ""
 
 
+def test_the_sandbox_hides_the_volume_and_the_containers_processes():
+    code = """
+import subprocess
+from node.programs.sandbox import confine
+look = ["sh", "-c", "ls -d /member; cat /proc/1/comm"]
+for command in (look, confine(look, None, {}).command):
+    print(*subprocess.run(command, capture_output=True, text=True).stdout.split())
+"""
+
+    assert python(code, UNMASK).splitlines() == ["/member python", "bwrap"]
+
+
 @pytest.mark.parametrize(
     "options", [(), ("--security-opt=seccomp=unconfined",), ("--security-opt=unmask=/proc/sys",)], ids=str
 )
