@@ -52,7 +52,7 @@ async def test_the_doctor_says_who_blocks_the_quorum_and_what_to_do(tmp_path, to
     assert (blocked_code, blocked["healthy"]) == (PROBLEMS, False)
     (problem,) = [found for found in blocked["findings"] if found["severity"] == "problem"]
     assert problem["area"] == "quorum"
-    assert problem["advice"] == "reconnect at least 1 of: cid, dot"
+    assert problem["advice"].startswith("reconnect at least 1 of: cid, dot. ")
     assert len(said(blocked, "links", "warning")) == 2
     clocks = [peer["clock_ahead_ms"] for peer in whole["readings"]["daemon"]["peers"]]
     assert all(ms is not None and abs(ms) < 1_000 for ms in clocks), "daemons of one machine share its clock"

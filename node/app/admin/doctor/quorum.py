@@ -43,7 +43,7 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         )
         advice = (
             f"reconnect at least {shortfall} of: {', '.join(missing)}. "
-            f"If they are gone for good, with their backups: {snapshot.lepton} network refound --help"
+            f"If they and their backups are lost for good: {snapshot.lepton} network refound --help"
         )
         yield Finding("quorum", Severity.PROBLEM, message, advice)
     elif daemon.silent_because is not None and snapshot.org in present:
