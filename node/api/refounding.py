@@ -76,6 +76,9 @@ def _is_json(file: Path) -> bool:
     if not file.parent.is_dir() or file.is_dir():
         raise InvalidArgument(f"{file} must be a file in a folder that exists")
     if not file.exists():
+        # A mistyped genesis file must not start a second successor.
+        if file.suffix == ".json":
+            raise InvalidArgument(f"{file} does not exist; to start a refounding, choose a name without .json")
         return False
     with file.open("rb") as opened:
         return opened.read(64).lstrip().startswith(b"{")

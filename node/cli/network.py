@@ -9,7 +9,7 @@ import typer
 
 from node.app.folder.creation import draft_network, install_network, keep_peers, sign_network
 from node.app.folder.settings import Folder
-from node.base.types import Parameters, chain_id
+from node.base.types import Parameters, chain_id, predecessor_of
 from node.cli import join, membership, refound
 from node.cli.basics import INTEGER_MAX, CommandError, Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member, prompt_passphrase
@@ -17,6 +17,7 @@ from node.common.fault_tolerance import FAULT_TOLERANT_MEMBERS_MIN, FOURTH_MEMBE
 from node.common.units import counted
 from node.common.versions import installed_cel_version
 from node.edge.storage import GenesisDraft, read_genesis_draft, readable_card
+from node.edge.storage.genesis import readable_predecessor
 
 commands = typer.Typer(no_args_is_help=True, help="Found or join a network, and vote on its membership.")
 
@@ -123,15 +124,18 @@ def show(genesis: GenesisFile, json: Json = False) -> None:
     draft = read_genesis_draft(genesis)
     chain = chain_id(draft.body).hex()
     members = [{**readable_card(card), "signed": card.body.org in draft.signatures} for card in draft.body.cards]
-    parameters = dataclasses.asdict(draft.body.parameters)
+    parameters, predecessor = dataclasses.asdict(draft.body.parameters), predecessor_of(draft.body)
     if json:
         summary = {"name": draft.body.name, "chain": chain, "time_ms": draft.body.time_ms}
-        print_json({**summary, "parameters": parameters, "members": members})
+        continues = {} if predecessor is None else {"continues": readable_predecessor(predecessor)}
+        print_json({**summary, **continues, "parameters": parameters, "members": members})
         return
     rows = [
         (m["org"], m["organisation_key"], ", ".join(m["addresses"]), "yes" if m["signed"] else "no") for m in members
     ]
     print_table(f"{draft.body.name}, chain {chain}", ["founder", "organisation key", "addresses", "signed"], rows)
+    if predecessor is not None:
+        print_text(f"Refounded from chain {predecessor.chain.hex()}, after its block {predecessor.height}.")
     # Flag non-default values, because the file's author could choose harmful ones. For example, if motions expired
     # immediately, no member could ever be removed.
     defaults = dataclasses.asdict(Parameters())

@@ -30,7 +30,8 @@ def recover(
 
     **The member may then sign a vote that conflicts with one it has forgotten,** which others can report as a fault. To
     reduce the risk, let the other running members connect first: the command fails while this member is behind any of
-    them. Recover one member at a time, and only as many as a quorum needs.
+    them. Recover one member at a time, and only as many as a quorum needs. If the network has been
+    refounded since your backup, first run `lepton network refound` with the new genesis file.
 
     The recovery is recorded in the vote log and, in the next block, on the ledger, where all members can see it.
 

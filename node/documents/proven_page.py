@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 
 from node.base.codec import decode
 from node.base.errors import ExplainedError
-from node.base.types import Genesis, chain_id
+from node.base.types import Genesis, chain_id, predecessor_of
 from node.ledger.audit.excerpt import Excerpt
 
 FILE_BYTES_MAX: Final = 32 << 20
@@ -80,6 +80,11 @@ class PageKind:
     def require_network(self, path: Path, excerpt: Excerpt, genesis: Genesis) -> None:
         """Check that the proofs claim to be from this network."""
         claimed, chain = excerpt.path.target.header.chain, chain_id(genesis.body)
+        if (predecessor := predecessor_of(genesis.body)) is not None and claimed == predecessor.chain:
+            raise self.error(
+                f"{path} names the chain from before the network was refounded; verify it with the old genesis file, "
+                f"which the founders keep as retired/{claimed.hex()[:16]}/genesis.json"
+            )
         if claimed != chain:
             raise self.error(
                 f"{path} is from another network: it has the chain id {claimed.hex()[:16]}, and the genesis file "

@@ -77,11 +77,12 @@ class Network:
         self.site.kill(org)
         self.site.orgs = tuple(other for other in self.site.orgs if other != org)
 
-    def admit(self, org, voters):
+    def admit(self, org, voters, motions=("admit",)):
         self.run(org, "network", "join", self.run(voters[0], "network", "invite").strip())
-        self.publish(voters[0], "network", "admit", org)
-        for voter in voters[1:]:
-            self.publish(voter, "network", "admit", self.site.folder(org) / "card.json")
+        for motion in motions:
+            self.publish(voters[0], "network", motion, org)
+            for voter in voters[1:]:
+                self.publish(voter, "network", motion, self.site.folder(org) / "card.json")
         self.site.launch(org)
         self.site.orgs = tuple(sorted((*self.site.orgs, org)))
 
@@ -182,6 +183,14 @@ def test_two_of_three_refound_admit_a_third_and_train_with_their_budgets_intact(
         assert net.json("south", "verify", root / f"{job}.html", "--genesis", site.folder("south") / "genesis.json")
     for org in site.orgs:
         assert "is valid" in net.run(org, "chain", "verify")
+
+    # The lost organisation comes back without any of its keys.
+    shutil.rmtree(site.folder("west"))
+    net.init("west")
+    net.run("west", "keys", "reset", "--after-card", 1)
+    assert "name" in tools.raised("--dir", site.folder("north"), "network", "admit", site.folder("west") / "card.json")
+    net.admit("west", site.orgs, ("replace", "admit"))
+    assert net.budget("west")[1] == {finished: 2, running: 4}
 
 
 def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(found, tools):

@@ -20,7 +20,9 @@ from node.app.admin.doctor import examine, gather
 from node.app.folder.creation import keep_cards
 from node.app.folder.settings import read_settings
 from node.edge.transport import free_port
+from node.ledger.contracts import membership
 from node.ledger.protocol import LATEST
+from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
@@ -255,3 +257,40 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     assert statuses["budapest"]["head_digest"] in lepton("--dir", network / "budapest", "chain", "verify")
     assert statuses["budapest"]["head_digest"] != HEADS[release]
     tools.assert_clean(site.logs())
+
+
+@pytest.mark.parametrize("release", ["05d26f6", long("ca06ee8"), long("88e1904"), long("cf12a14")])
+def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
+    founders, file = ("budapest", "cleveland"), network / "refounding"
+    stopped = StoppedNetwork(network)
+    stopped.resume_from("cleveland", MEMBERS)
+    stopped.call("zurich_basel", membership.NAME, "leave", membership.Leave())
+    stopped.extend()
+    asyncio.run(move_to_free_ports(network))
+
+    lepton("--dir", network / "cleveland", "network", "refound", file, "--with", "budapest", "--yes")
+    for org in (*founders, "budapest"):
+        result = json.loads(lepton("--dir", network / org, "network", "refound", file, "--yes", "--json"))
+    site = tools.Site(network, founders)
+    try:
+        asyncio.run(site.start())
+        lepton("--dir", network / "budapest", "network", "upgrade")
+        statuses = asyncio.run(site.same_head())
+        if release == "05d26f6":
+            asyncio.run(assert_budget_is_kept(network))
+            query = json.loads((network / "result-cox.json").read_text())["id"]
+            lepton("--dir", network / "cleveland", "stats", "show", query, "--out", network / "again.html")
+    finally:
+        site.stop()
+
+    tools.assert_clean(site.logs())
+    assert statuses["cleveland"]["protocol"] == PROTOCOLS[release]
+    assert statuses["cleveland"]["height"] > result["height"] + 1
+    assert stopped.last.block.digest.hex() in lepton("--dir", result["archive"], "chain", "verify")
+    if release == "05d26f6":
+        old, new = Path(result["archive"], "genesis.json"), network / "budapest" / "genesis.json"
+        assert {"running job", "active study"} <= {" ".join(line.split()[:2]) for line in result["not_carried"]}
+        for page, genesis in (("result-cox.html", old), ("card.html", old), ("again.html", new)):
+            assert json.loads(lepton("verify", network / page, "--genesis", genesis, "--json"))["holds"]
+        refused = tools.lepton("verify", network / "card.html", "--genesis", new, check=False)
+        assert "before the network was refounded" in refused.stdout + refused.stderr

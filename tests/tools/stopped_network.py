@@ -4,8 +4,8 @@ import asyncio
 import shutil
 import time
 
-from node.app.folder.creation import create_member, install_network
-from node.app.folder.settings import Folder
+from node.app.folder.creation import create_member, install_network, member_passphrase
+from node.app.folder.settings import Folder, read_settings
 from node.base.codec import encode
 from node.base.crypto import verify
 from node.base.ports import Writes
@@ -46,8 +46,11 @@ PASSPHRASE = "several words that nobody guesses"
 class StoppedNetwork:
     """Each block is certified by a quorum, and stored in the ledgers of the organisations in `storing`."""
 
-    def __init__(self, root, founders, protocol=PROTOCOL_VERSION):
-        self.root = root
+    def __init__(self, root, founders=(), protocol=PROTOCOL_VERSION):
+        """Without founders, call `resume_from` for folders that exist."""
+        self.root, self._nodes = root, {}
+        if not founders:
+            return
         cards = [self.create(org) for org in founders]
         file = root / "genesis.json"
         write_genesis_draft(file, draft_genesis("test", time.time_ns() // 1_000_000, cards, Parameters(), protocol))
@@ -81,7 +84,10 @@ class StoppedNetwork:
         return load_organisation_key(self.root / org, PASSPHRASE, self.card(org).body.organisation_key)
 
     def node(self, org):
-        return MemberKeys(load_member_keys(self.root / org, PASSPHRASE)).signer(self.card(org).body.node_key)
+        if (key := self.card(org).body.node_key) not in self._nodes:
+            passphrase = member_passphrase(self.root / org, read_settings(self.root / org), None)
+            self._nodes[key] = MemberKeys(load_member_keys(self.root / org, passphrase)).signer(key)
+        return self._nodes[key]
 
     def resume_from(self, org, storing):
         """Continue the chain that this member's folder now has."""

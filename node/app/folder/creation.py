@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
-from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id
+from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
 from node.common.timestamps import DAY_MS
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -150,7 +150,10 @@ def install_network(root: Path, genesis_file: Path) -> tuple[Genesis, Digest, bo
     chain = chain_id(genesis.body)
     lost_genesis = folder.ledger.exists() and not folder.genesis.exists() and _chain_of(folder.ledger) == chain
     if (has_votes or folder.genesis.exists() or folder.ledger.exists()) and not lost_genesis:
-        raise SettingsError(f"{root} already belongs to a network; use another folder for another network")
+        advice = "use another folder for another network"
+        if predecessor_of(genesis.body) is not None:
+            advice += ". If that one was refounded, first run lepton network refound with the new genesis file"
+        raise SettingsError(f"{root} already belongs to a network; {advice}")
     new_log = folder.votes.with_name("votes.begun")
     new_log.unlink(missing_ok=True)
     if folder.votes.exists() and not lost_genesis:

@@ -118,7 +118,10 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
         )
         yield Finding("daemon", Severity.PROBLEM, f"running but not responding: {snapshot.daemon_failure}", advice)
     else:
-        yield Finding("daemon", Severity.PROBLEM, "not running", f"start it: {snapshot.lepton} run")
+        advice = f"start it: {snapshot.lepton} run"
+        if snapshot.folder.is_retired:
+            advice = f"this member has retired its chain, so first finish: {snapshot.lepton} network refound FILE"
+        yield Finding("daemon", Severity.PROBLEM, "not running", advice)
 
 
 def keys(snapshot: Snapshot) -> Iterator[Finding]:

@@ -24,12 +24,13 @@ from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, Ledge
 from node.app.admin.doctor.sources import probe_sources
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
+from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.app.folder.stored_keys import read_stored_keys
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
-from node.base.types import Card, CardBody, Height, OrgId
+from node.base.types import Card, CardBody, Genesis, Height, OrgId
 from node.common.timestamps import DAY_MS
 from node.common.versions import installed_cel_version
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
@@ -57,7 +58,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
     damaged: list[str] = []
     newer = tuple(map(str, newer_files(folder)))
     card = _card(folder, damaged)
-    _check_genesis(folder, damaged)
+    genesis = _genesis(folder, damaged)
     ledger, disk = await asyncio.to_thread(_ledger_and_disk, folder, settings.org_id, damaged)
     daemon, failure = await _daemon(root) if running else (None, None)
     listen = _local_address(settings.listen)
@@ -78,6 +79,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
             () if newer else tuple(damaged),
             folder.votes.exists(),
             newer,
+            genesis is not None and RetiredChain(folder, genesis.body.digest).is_retired,
         ),
         card=None if card is None else _card_info(card),
         disk=disk,
@@ -142,13 +144,15 @@ def _card(folder: Folder, damaged: list[str]) -> Card | None:
         return None
 
 
-def _check_genesis(folder: Folder, damaged: list[str]) -> None:
+def _genesis(folder: Folder, damaged: list[str]) -> Genesis | None:
     if not folder.genesis.exists():
-        return
+        return None
     try:
-        verify_genesis(read_genesis(folder.genesis))
+        verify_genesis(genesis := read_genesis(folder.genesis))
     except (FileError, LedgerError) as error:
         damaged.append(str(error))
+        return None
+    return genesis
 
 
 def _card_info(card: Card) -> CardInfo:

@@ -172,7 +172,7 @@ _REFUSAL_ADVICE = {
     "no-claim": "the client was not a Lepton daemon: harmless",
     "not-a-member": "an unknown organisation or a former member: harmless",
     "wrong-certificate": "its operator must publish the card with the certificate that it uses: lepton keys present",
-    "wrong-chain": "it belongs to another network: its operator should check its genesis file",
+    "wrong-chain": "it has another genesis file: if the network was refounded, see lepton network refound --help",
     "wrong-version": "one of you must upgrade: compare the versions",
     "broke-protocol": "ask its operator which version it runs; if this is deliberate, vote to suspend it",
     "too-slow": "the connection is too slow for the traffic: check the network",

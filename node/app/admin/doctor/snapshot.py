@@ -24,6 +24,8 @@ class FolderInfo:
     """Whether the vote log exists."""
     newer: tuple[str, ...] = ()
     """One error message for each file that needs a newer release."""
+    is_retired: bool = False
+    """Whether a refounding has begun and not finished."""
 
 
 @dataclass(frozen=True, slots=True)

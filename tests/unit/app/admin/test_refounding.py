@@ -27,7 +27,7 @@ from node.cli.main import lepton
 from node.edge.storage import FileVoteLog, SqliteReader, read_genesis, sign_card, write_genesis_draft
 from node.edge.storage.refounding import read_record, take_snapshot, write_record
 from node.ledger import protocol
-from node.ledger.contracts import membership, privacy, sharing
+from node.ledger.contracts import membership, privacy, resources, sharing, tasks, training
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import RefoundingRefused
 from node.ledger.overlay import Overlay
@@ -36,6 +36,7 @@ from node.ledger.refounding.record import Endorsement, Record, block_signing_byt
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.snapshot import Chunk
 from tests.tools.stopped_network import StoppedNetwork
+from tests.tools.variants import long
 
 ROOT = Path(__file__).resolve().parents[4]
 TRIO = ("ada", "bob", "cid")
@@ -118,6 +119,40 @@ def test_unknown_privacy_entries_are_kept_and_those_of_an_unknown_contract_stop_
     state.put(b"notices/notice/ada", b"")
     with pytest.raises(RefoundingRefused, match="no rule to carry over b'notices/"):
         derive_successor(*arguments)
+
+
+def test_only_open_work_ends(tmp_path):
+    net = StoppedNetwork(tmp_path, (*TRIO, "dot", "eve"))
+    net.call("ada", sharing.NAME, "register", sharing.Register("rows", ZERO_DIGEST))
+    amount = resources.Amount(1, 1)
+    for org in ("ada", "eve"):
+        net.call(org, resources.NAME, "offer", resources.Offer(amount, amount, 3_600_000))
+    task = tasks.Propose("sum", ZERO_DIGEST, ZERO_DIGEST, 9, (), "", amount, 3_600_000, 3_600_000)
+    task_id = net.call("bob", tasks.NAME, "propose", task)
+    job = net.call("bob", training.CONTRACT, "propose", training.JobTerms("risk", "tests", (), 1, 1, b""))
+    motion = membership.Remove("eve")
+    net.call("bob", membership.NAME, "support", membership.Support(motion))
+    before = state_of(tmp_path / "ada")
+
+    result = refound(tmp_path, *TRIO)
+
+    assert result["not_carried"] == [
+        "the membership of dot, whose name stays reserved",
+        "the membership of eve, whose name stays reserved",
+        f"motion {membership.motion_id(motion).hex()[:8]}",
+        "the resource offer of eve",
+        f"task {task_id.hex()[:8]} (sum)",
+        f"proposed job {job.hex()[:8]} (risk)",
+    ]
+    after = state_of(tmp_path / "cid")
+    changed = {"/".join(key.decode().split("/")[:2]) for key, _ in before.items() ^ after.items()}
+    assert changed == {
+        *(f"membership/{name}" for name in ("absent", "epoch", "motion", "opened", "standing")),
+        *(f"sys/{name}" for name in ("head", "members", "predecessor", "set")),
+        *("resources/offer", "tasks/active", "tasks/progress", "training/job"),
+    }
+    net.resume_from("ada", TRIO)
+    net.call("ada", training.CONTRACT, "approve", training.Approve(job, ZERO_DIGEST, 1, ()), "wrong-state")
 
 
 @pytest.mark.parametrize("order", [("ada", "bob"), ("bob", "ada")])
@@ -274,6 +309,7 @@ def test_a_retirement_keeps_the_daemon_out_until_it_is_cancelled(net):
     step(net.root, "ada", "--with", "bob")
 
     assert "has retired chain" in error_of(net.root / "ada", "run")
+    assert "network refound FILE" in invoke(net.root / "ada", "doctor", "--json").stdout
     assert net.folder("ada").format.read_text() == "lepton folder 3\n"
     run(net.root / "ada", "network", "refound", "--cancel")
     assert not any(net.folder("ada").retired.iterdir())
@@ -323,6 +359,7 @@ def test_an_absent_member_follows_only_a_successor_of_its_chain_that_a_majority_
     write_genesis_draft(net.root / "alone", alone, {"ada": net.organisation("ada").sign(genesis_signing_bytes(alone))})
 
     assert "does not continue the network" in refusal(net.root, "cid", file=other.folder("ada").genesis)
+    assert "does not exist" in refusal(net.root, "cid", "--with", "bob", file="mistyped.json")
     assert "refounds another network" in refusal(net.root, "ada", file=other.root / "file")
     assert "only 1 of the 3 members" in refusal(net.root, "cid", file="alone")
 
@@ -391,7 +428,7 @@ def test_the_protocol_version_stays_and_can_be_upgraded(tmp_path, version):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("killed", range(5))
+@pytest.mark.parametrize("killed", [long(0), long(1), 2, long(3), 4])
 def test_a_step_that_is_killed_at_any_change_can_be_repeated(net, tmp_path, killed):
     steps = [("ada", "file", "--with", "bob"), ("bob", "file"), ("ada", "file"), ("bob", "file")]
     steps.append(("cid", "ada/genesis.json"))
