@@ -292,6 +292,22 @@ def test_a_history_that_the_sole_founder_forged_is_refused(tmp_path, has_ledger)
     assert ("from another history" if has_ledger else "did not vote for the file's block") in message
 
 
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_a_founder_that_is_behind_a_change_of_members_signs(tmp_path, has_ledger):
+    net = StoppedNetwork(tmp_path, ["ada"])
+    net.admit("bob")
+    net.storing = ["ada"]
+    net.admit("cid")
+    net.extend()
+    if not has_ledger:
+        net.folder("bob").ledger.unlink()
+
+    result = refound(tmp_path, "ada", "bob")
+
+    assert (result["state"], result["height"]) == ("installed", net.last.block.header.height)
+    assert state_of(tmp_path / "bob") == state_of(tmp_path / "ada")
+
+
 def test_a_member_signs_only_one_successor(net):
     step(net.root, "ada", "--with", "bob")
     signed = step(net.root, "bob")
