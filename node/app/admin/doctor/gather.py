@@ -11,6 +11,7 @@ import secrets
 import shlex
 import shutil
 import time
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 
@@ -23,11 +24,13 @@ from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, Ledge
 from node.app.admin.doctor.sources import probe_sources
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
+from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.app.folder.stored_keys import read_stored_keys
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
-from node.base.types import Card, CardBody, Height, OrgId
+from node.base.types import Card, CardBody, Genesis, Height, OrgId
 from node.common.timestamps import DAY_MS
 from node.common.versions import installed_cel_version
 from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
@@ -55,7 +58,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
     damaged: list[str] = []
     newer = tuple(map(str, newer_files(folder)))
     card = _card(folder, damaged)
-    _check_genesis(folder, damaged)
+    genesis = _genesis(folder, damaged)
     ledger, disk = await asyncio.to_thread(_ledger_and_disk, folder, settings.org_id, damaged)
     daemon, failure = await _daemon(root) if running else (None, None)
     listen = _local_address(settings.listen)
@@ -76,6 +79,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
             () if newer else tuple(damaged),
             folder.votes.exists(),
             newer,
+            genesis is not None and RetiredChain(folder, genesis.body.digest).is_retired,
         ),
         card=None if card is None else _card_info(card),
         disk=disk,
@@ -140,13 +144,15 @@ def _card(folder: Folder, damaged: list[str]) -> Card | None:
         return None
 
 
-def _check_genesis(folder: Folder, damaged: list[str]) -> None:
+def _genesis(folder: Folder, damaged: list[str]) -> Genesis | None:
     if not folder.genesis.exists():
-        return
+        return None
     try:
-        verify_genesis(read_genesis(folder.genesis))
+        verify_genesis(genesis := read_genesis(folder.genesis))
     except (FileError, LedgerError) as error:
         damaged.append(str(error))
+        return None
+    return genesis
 
 
 def _card_info(card: Card) -> CardInfo:
@@ -160,7 +166,7 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
         try:
             reader = SqliteReader(folder.ledger, frozen=True)
             try:
-                ledger = _ledger(reader, org)
+                ledger = replace(_ledger(reader, org), stored_keys=_stored_keys(folder, reader, org, damaged))
                 blocks, per_day = ledger.height, _blocks_per_day(reader)
             finally:
                 reader.close()
@@ -211,6 +217,15 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
             if isinstance(entry.motion, membership.Upgrade) and entry.until_ms >= head.time_ms
         },
     )
+
+
+def _stored_keys(folder: Folder, reader: SqliteReader, org: OrgId, damaged: list[str]) -> tuple[str, ...]:
+    card = membership.card_of(view(reader, membership.NAME), org)
+    try:
+        return () if card is None else tuple(name.name.lower() for name in read_stored_keys(folder.root, card.body))
+    except FileError as error:
+        damaged.append(str(error))
+        return ()
 
 
 def accepted_status(members: View, org: OrgId) -> str | None:

@@ -24,6 +24,8 @@ class FolderInfo:
     """Whether the vote log exists."""
     newer: tuple[str, ...] = ()
     """One error message for each file that needs a newer release."""
+    is_retired: bool = False
+    """Whether a refounding has begun and not finished."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,8 @@ class LedgerInfo:
     """The ledger's protocol version."""
     upgrade_votes: dict[int, tuple[str, ...]] = field(default_factory=dict)
     """The supporters of each open motion to upgrade it, by version."""
+    stored_keys: tuple[str, ...] = ()
+    """The kinds of new keys that wait for `lepton keys activate`."""
 
 
 @dataclass(frozen=True, slots=True)
