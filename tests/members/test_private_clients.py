@@ -112,3 +112,13 @@ async def test_an_interrupted_query_is_resumed_and_a_refunded_one_is_asked_anew(
 
         assert (await local.stats.count(spend="10%")).id != waiting["id"]
         assert await spent_percent(local) == 10
+
+
+async def test_the_command_amends_a_range(tmp_path):
+    async with private_study(tmp_path) as (cluster, _, url, _):
+        login = {"LEPTON_REMOTE": url, "LEPTON_TOKEN": token_of(cluster["m1"], "ana", "admin")}
+        amend = ("study", "amend", "--derive", "decades = age / 10", "--yes")
+
+        assert "--range decades=LOW,HIGH" in await command(*amend, fails=True, **login)
+        amended = await command(*amend, "--range", "decades=1,11", **login)
+        assert "decades: derived as age / 10; numeric; range 1 to 11" in amended
