@@ -11,7 +11,7 @@ from shlex import quote
 from typing import TypedDict
 
 from node.api.errors import InvalidArgument
-from node.api.session import Session, accepted, run_in_thread, warn_if_slow
+from node.api.session import Question, Session, accepted, run_in_thread, warn_if_slow
 from node.app.admin.key_rotation import NextCard, activate_keys, change_addresses, reset_keys, rotate_keys, store_keys
 from node.app.folder.creation import TLS_DAYS, member_passphrase
 from node.app.folder.settings import Folder
@@ -126,6 +126,9 @@ class Keys:
         """
         if not 1 <= after_card <= CARD_NUMBER_MAX:
             raise InvalidArgument(f"{after_card} is not a card's number: a member finds it with lepton network members")
+        if (folder := Folder(self._session.folder)).genesis.exists() and folder.votes.exists():
+            note = "This folder is neither new nor just restored. If it has its current keys, use: lepton keys rotate"
+            self._session.confirm(Question(words="Replace all keys, which takes the members' vote?", notes=(note,)))
         passphrase = self._passphrase()
         return await run_in_thread(lambda: reset_keys(self._session.folder, after_card, passphrase))
 

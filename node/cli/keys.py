@@ -75,7 +75,8 @@ def rotate(
     ] = TLS_DAYS,
     card_out: CardOut = None,
     now: Annotated[
-        bool, typer.Option("--now", help="Don't wait for a backup, as after a theft. Discards stored keys.")
+        bool,
+        typer.Option("--now", help="Don't wait for a backup, as after a theft. Discards stored keys of these kinds."),
     ] = False,
     json: Json = False,
 ) -> None:
@@ -124,6 +125,7 @@ def reset(
             help="Your card's number on the ledger, from a member's `lepton network members`.",
         ),
     ],
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
     json: Json = False,
 ) -> None:
     """Replace all keys after a disk loss, keeping your name.
@@ -133,7 +135,7 @@ def reset(
 
     Example: lepton keys reset --after-card 1
     """
-    card = call_member(context.obj, lambda member: member.keys.reset(after_card=after_card))
+    card = call_member(context.obj, lambda member: member.keys.reset(after_card=after_card), yes=yes, json=json)
     file, code = Folder(context.obj.dir).card, code_of(card.body.organisation_key)
     if json:
         print_json({**readable_card(card), "file": str(file), "code": code})

@@ -51,6 +51,7 @@ def refound(
             print_json({"state": "cancelled"})
         else:
             print_text(f"Cancelled. Start the daemon on the old chain: {_lepton(context)} run")
+            print_text("If you passed the file on, tell the other founders: one that has signed it cannot go back.")
         return
     if file is None:
         raise CommandError("name the file to start or continue, such as: lepton network refound FILE --with ORG")
@@ -84,6 +85,8 @@ def _print_result(result: "Refounding", file: str, lepton: str) -> None:
     elif len(result.founders) > 1:
         print_text(f"Every founder that has not installed it yet runs: lepton network refound {file}")
     print_text(f"Make a new backup, and start the daemon: {lepton} run")
+    if result.is_founder:
+        print_text(f"If this folder was restored from a backup, it may not vote until you run: {lepton} recover")
 
 
 def _lepton(context: typer.Context) -> str:

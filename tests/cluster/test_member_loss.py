@@ -15,6 +15,7 @@ from typer.testing import CliRunner
 import lepton
 from node.base.types import Parameters
 from node.cli.main import lepton as application
+from node.edge.storage import read_card
 from tests.tools.tracking import RECIPE
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
@@ -107,6 +108,10 @@ def test_three_members_continue_after_one_restores_the_backup_that_its_rotation_
         net.until_level()
         net.run("north", "recover", "--yes")
         assert net.json("east", "network", "contact", "after the restore", "--yes")["accepted"]
+        # The backup has the card from before the activation.
+        tools.wait_for(lambda: read_card(site.folder("north") / "card.json").body.sequence == 2, "the newer card")
+        assert net.json("north", "status")["warnings"] == []
+        net.run("south", "network", "join", net.json("north", "network", "invite")["line"])
 
         # After a theft, a rotation neither waits nor uses a key that was in the stolen folder.
         net.run("north", "keys", "rotate", "node")

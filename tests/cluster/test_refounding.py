@@ -30,6 +30,19 @@ RECIPE = {
     "training": {"epochs": 1, "batch_rows": 64, "optimiser": "sgd", "learning_rate": 0.5},
     "seed": 0,
 }
+PRIVATE_STUDY = """
+name = "ages"
+purpose = "tests"
+expires = "2099-12-31"
+disclosure = "private"
+epsilon = 4
+confirmed_public = true
+
+[columns]
+age = { range = [18, 110] }
+
+[cohorts.all]
+"""
 
 
 class Network:
@@ -191,6 +204,43 @@ def test_two_of_three_refound_admit_a_third_and_train_with_their_budgets_intact(
     assert "name" in tools.raised("--dir", site.folder("north"), "network", "admit", site.folder("west") / "card.json")
     net.admit("west", site.orgs, ("replace", "admit"))
     assert net.budget("west")[1] == {finished: 2, running: 4}
+
+
+def test_a_private_study_goes_on_with_what_it_had_left_and_a_restored_founder(found, tools):
+    net = found("east", "north", "west")
+    site, root = net.site, net.root
+
+    def approve(study):
+        for org in site.orgs:
+            net.publish(org, "study", "approve", study, "--dataset", "patients", "--yes")
+        return study
+
+    for seed, org in enumerate(site.orgs):
+        net.add_data(org, "patients", seed)
+        net.publish(org, "privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    (root / "study.toml").write_text(PRIVATE_STUDY)
+    study = approve(net.publish("north", "study", "propose", root / "study.toml", "--yes"))
+    old = net.json("north", "stats", "count", "--spend", "60%")["id"]
+    net.lose("west")
+    site.stop()
+    Folder(site.folder("east")).votes.unlink()
+
+    net.run("north", "network", "refound", root / "file", "--with", "east", "--yes")
+    for org in ("east", "north", "east"):
+        net.run(org, "network", "refound", root / "file", "--accept-fork", "--yes")
+    for org in site.orgs:
+        site.launch(org)
+    net.until(lambda all_: all_["east"]["silent_until"], "east to hear from north")
+    net.run("east", "recover", "--yes")
+    amendment = approve(net.publish("north", "study", "amend", study, "--yes"))
+    count = ("stats", "count", "--study", amendment, "--again", "--spend")
+
+    assert "at most" in tools.raised("--dir", site.folder("north"), *count, "50%")
+    net.run("north", *count, "30%", "--out", root / "new.html")
+    net.run("north", "stats", "show", old, "--out", root / "old.html")
+    assert net.json("east", "study", "show", amendment)["privacy"]["remaining_share"] == pytest.approx(0.1, abs=1e-3)
+    for page in ("new.html", "old.html"):
+        assert net.json("east", "verify", root / page, "--genesis", site.folder("east") / "genesis.json")["holds"]
 
 
 def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(found, tools):

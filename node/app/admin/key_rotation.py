@@ -32,6 +32,9 @@ from node.edge.storage.identity import create_key
 from node.edge.storage.keyring import GENERATIONS_MAX, HeldKey, load_data_keys, open_key
 from node.edge.storage.keys import generations, key_path
 
+RESET_CARD = "reset-card.json"
+"""The copy of the last card from `reset_keys`, which tells it from a card that the ledger gave to the folder."""
+
 
 @dataclass(frozen=True, slots=True)
 class NextCard:
@@ -97,13 +100,19 @@ def reset_keys(root: Path, after_card: int, passphrase: str) -> Card:
     """Write a `card.json` with four new keys, which follows the ledger's card with the number `after_card`.
 
     Repeating it changes nothing, since the members may be voting on that card. Raises `SettingsError` while the daemon
-    runs, `FileError`, `OSError`.
+    runs or if the number is too low, `FileError`, `OSError`.
     """
     folder = Folder(root)
     with exclusive_lock(folder):
         card = read_card(folder.card)
-        if card.body.sequence == after_card + 1:
+        is_from_reset = (copy := root / RESET_CARD).exists() and read_card(copy) == card
+        if is_from_reset and card.body.sequence == after_card + 1:
             return card
+        if not is_from_reset and card.body.sequence > after_card:
+            raise SettingsError(
+                f"this folder already has card {card.body.sequence}, so --after-card must be at least that: a member "
+                "finds the number with lepton network members"
+            )
         # New key files must have the same passphrase as the old ones.
         load_data_keys(root, passphrase)
         keys = {
@@ -112,6 +121,7 @@ def reset_keys(root: Path, after_card: int, passphrase: str) -> Card:
         }
         write_stored_keys(root, {})
         card = _next_card(replace(card.body, sequence=after_card), keys, None, TLS_DAYS).card
+        write_card(copy, card)
         write_card(folder.card, card)
         return card
 

@@ -81,10 +81,11 @@ async def _announce(
     from node.edge.discovery import Announcer
 
     entries = view(node.store.state, membership.NAME)
-    card = read_card(folder.card).body
+    first = read_card(folder.card)
 
     async def publish_forever(announcer: Announcer) -> Never:
         while True:
+            card = (node.renewal.card() or first).body
             announcement = {"org": node.org, "key": card.organisation_key.hex(), "network": _truncate(genesis.name)}
             if membership.may_connect(entries, node.org) and server.bound_port:
                 # Round the expiry so that the announcement changes only once a day.
@@ -95,7 +96,7 @@ async def _announce(
 
     while True:
         try:
-            announcer = Announcer(f"{node.org}-{card.organisation_key.hex()[:8]}", _interfaces(settings.listen))
+            announcer = Announcer(f"{node.org}-{first.body.organisation_key.hex()[:8]}", _interfaces(settings.listen))
             try:
                 await publish_forever(announcer)
             finally:

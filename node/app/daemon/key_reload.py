@@ -6,6 +6,7 @@ same block in which it comes into force.
 """
 
 import asyncio
+import hashlib
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from typing import Any, Protocol
 
 import structlog
 
+from node.app.folder.stored_keys import read_stored_keys
 from node.base.codec import encode
 from node.base.ports import StateReader, Writes
 from node.base.types import Card, Height, OrgId, PublicKey, Signature
@@ -79,6 +81,8 @@ class Renewal(Capability):
         self._submit = submit
         self._membership = view(state, membership.NAME)
         self._block = asyncio.Event()
+        self._new_epoch = asyncio.Event()
+        self._writing = asyncio.Lock()
         self._log = log.bind(org=org)
         self._warned_s: float | None = None
         self._organisation_key: PublicKey | None = None
@@ -94,11 +98,25 @@ class Renewal(Capability):
         """This organisation's newest card on the ledger; None before its admission."""
         return membership.card_of(self._membership, self._org)
 
+    async def run(self) -> None:
+        """Keep a newer card that arrives with the ledger, as after a restore, if this folder has its keys."""
+        while True:
+            await self._new_epoch.wait()
+            self._new_epoch.clear()
+            card = self.card()
+            if card is None or self._holders.keys.lacking(card.body):
+                continue
+            # Someone else's organisation key stays out of the file, so that the next start warns of it too.
+            is_unchanged = card.body.organisation_key == self._organisation_key
+            if is_unchanged or await asyncio.to_thread(self._has_stored_organisation_key, card):
+                await self.keep_card()
+
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Wake callers that are waiting for a key to take effect, and log any warnings that are due."""
         self._block.set()
         if (epoch := membership.epoch(self._membership)) != self._epoch:
             self._epoch = epoch
+            self._new_epoch.set()
             if self.tls_keys != self._served:
                 self._renew_servers()
         self.warn()
@@ -194,9 +212,17 @@ class Renewal(Capability):
 
     async def keep_card(self) -> None:
         """Write the ledger's newest card to `card.json`. Raises `OSError`."""
-        card = self.card()
-        if card is not None:
-            await asyncio.to_thread(self._write_card_file, card)
+        async with self._writing:
+            if (card := self.card()) is not None:
+                await asyncio.to_thread(self._write_card_file, card)
+
+    def _has_stored_organisation_key(self, card: Card) -> bool:
+        """Whether the card's organisation key is the one that `keys rotate` stored in this folder."""
+        try:
+            key = read_stored_keys(self._root, read_card(self._card_file).body).get(KeyName.ORGANISATION)
+        except FileError:
+            return False
+        return key is not None and key.sha256 == hashlib.sha256(card.body.organisation_key).hexdigest()
 
     def _write_card_file(self, card: Card) -> None:
         stored = None
@@ -204,6 +230,8 @@ class Renewal(Capability):
             stored = read_card(self._card_file)
         except FileError as error:
             self._log.warning("card file", note=f"{error}; restoring it from the ledger")
+        if self._has_stored_organisation_key(card):
+            self._organisation_key = card.body.organisation_key
         self._organisation_key = self._organisation_key or (stored or card).body.organisation_key
         if stored is None or stored.body.sequence < card.body.sequence:
             write_card(self._card_file, card)

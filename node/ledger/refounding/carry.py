@@ -20,6 +20,7 @@ from node.ledger.contracts.studies.types import Study, StudyState
 from node.ledger.contracts.tasks import ranges
 from node.ledger.contracts.tasks import store as task_store
 from node.ledger.contracts.tasks.types import TaskState
+from node.ledger.contracts.training.query_charges import make_charges_final
 from node.ledger.contracts.training.state_keys import job_key
 from node.ledger.contracts.training.store import forget_query
 from node.ledger.contracts.training.types import Job, JobState
@@ -89,9 +90,12 @@ def _training(context: Context) -> Iterator[str]:
         assert job is not None, "the scan found it"
         ended = replace(record, state=JobState.FAILED if has_started else JobState.WITHDRAWN, reason=REASON)
         context.store(job_key(id_), ended)
+        make_charges_final(context, id_)
         forget_query(context, id_)
         kind = f"{'running' if has_started else 'proposed'} {'job' if job.study is None else 'query'}"
-        charged = ", whose privacy cost is not refunded" if job.privacy_cost and job.approvals else ""
+        # A job is charged with each approval, and a query when it is asked.
+        is_charged = job.privacy_cost and (job.approvals or job.study is not None)
+        charged = ", whose privacy cost is not refunded" if is_charged else ""
         yield f"{kind} {_short(id_)} ({job.name}){charged}"
 
 

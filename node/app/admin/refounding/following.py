@@ -2,19 +2,16 @@
 
 from pathlib import Path
 
-from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger
-from node.app.folder.retirement import RetiredChain
+from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
+from node.app.folder.retirement import NAME_DIGITS, RetiredChain
 from node.app.folder.settings import Folder
 from node.base.types import GENESIS_HEIGHT, Genesis, Height, OrgId, Predecessor, predecessor_of
 from node.edge.storage import read_genesis
 from node.ledger import system
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.membership.store import known_key
-from node.ledger.contracts.membership.types import KnownKey
 from node.ledger.errors import RefoundingRefused
-from node.ledger.genesis import genesis_writes, verify_genesis
-from node.ledger.memory import MemoryState
+from node.ledger.genesis import verify_genesis
 from node.ledger.refounding.successor import is_majority
 from node.ledger.state import Readable
 
@@ -37,8 +34,10 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
     retired = RetiredChain(folder, predecessor.chain)
     founders = tuple(card.body.org for card in genesis.body.cards)
     is_chosen = old.body.digest == chain or retired.has_chosen(chain)
-    risks, lost = ((), ()) if is_chosen else _compare(folder, old, genesis, predecessor)
-    has_never_voted = not is_chosen and org not in founders and folder.votes.exists()
+    risks, lost = ((), ()) if is_chosen else _compare(folder, org, genesis, predecessor)
+    if not is_chosen and retired.successor not in (None, chain.hex()):
+        risks += (f"this member has signed another successor, {(retired.successor or '')[:NAME_DIGITS]}",)
+    has_never_voted = not is_chosen and org not in founders and not own_votes(folder, old.body.digest).is_restored
 
     def perform() -> None:
         if old.body.digest != chain:
@@ -48,20 +47,21 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
 
     archive = str(retired.archive.root)
     result = Refounding("installed", founders, org in founders, (), predecessor.height, chain.hex(), lost, archive)
-    question = f"Retire this chain for good, and follow its successor, which {', '.join(founders)} founded?"
+    question = f"Retire this chain for good, and follow chain {chain.hex()}, which {', '.join(founders)} founded?"
     return Step(result, perform, "" if is_chosen else question, risks)
 
 
 def _compare(
-    folder: Folder, old: Genesis, genesis: Genesis, predecessor: Predecessor
+    folder: Folder, org: OrgId, genesis: Genesis, predecessor: Predecessor
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The risks of following, and this member's blocks that the successor lacks."""
+    advice = f"so compare its chain id, {genesis.body.digest.hex()}, with the other members' by phone"
     with own_ledger(folder) as ledger:
+        # The first members, such as a sole founder, can sign anything long after they have stopped being a majority.
         if ledger is None:
-            state = MemoryState()
-            state.apply(genesis_writes(old))
-            return _unknown_founders(state, genesis), ()
-        risks, top = _unknown_founders(ledger, genesis), ledger.height()
+            return (f"this folder has no ledger to check the signers of that genesis file against, {advice}",), ()
+        doubt, top = _why_unknown(ledger, org, genesis), ledger.height()
+        risks: tuple[str, ...] = () if doubt is None else (f"{doubt}, {advice}",)
         last = ledger.certified_header(predecessor.height)
         if top > predecessor.height + 1 or (last is not None and last.header.digest != predecessor.block):
             # One more block can have become final here alone, but no round of a job fits into it.
@@ -72,14 +72,18 @@ def _compare(
         return risks, (*lost, *([f"all other blocks up to {top}"] if len(lost) < len(heights) else []))
 
 
-def _unknown_founders(state: Readable, genesis: Genesis) -> tuple[str, ...]:
+def _why_unknown(state: Readable, org: OrgId, genesis: Genesis) -> str | None:
+    """Why this ledger doesn't show that a majority signed the genesis; None if it does."""
     entries, members = view(state, membership.NAME), system.quorums(state).next
-    cards = (card.body for card in genesis.body.cards if card.body.org in members.keys)
-    valid = KnownKey(is_organisation_key=True, revoked=False)
-    known = [card.org for card in cards if known_key(entries, card.org, card.organisation_key) == valid]
+    if org not in members.keys:
+        return "this folder's ledger ends before it joined or after it left"
+    known = [
+        card.org
+        for card in (card.body for card in genesis.body.cards if card.body.org in members.keys)
+        if (newest := membership.card_of(entries, card.org)) is not None
+        and newest.body.organisation_key == card.organisation_key
+        and not membership.is_revoked(entries, card.org, card.organisation_key)
+    ]
     if is_majority(known, members):
-        return ()
-    return (
-        f"only {len(known)} of the {len(members.members)} members that this folder knows signed that genesis file, so "
-        "compare its chain id with theirs by phone",
-    )
+        return None
+    return f"only {len(known)} of the {len(members.members)} members that this folder knows signed that genesis file"

@@ -7,13 +7,13 @@ from functools import partial
 from pathlib import Path
 
 from node.app.admin.backup import remove_database
-from node.app.admin.refounding.step import Refounding, Step, describe_block, last_votes, own_ledger
+from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
 from node.app.folder.retirement import NAME_DIGITS, RetiredChain
 from node.app.folder.settings import Folder
-from node.app.folder.users import Users
 from node.base.crypto import verify
 from node.base.ports import NewBase, Signer, Writes
 from node.base.types import (
+    Block,
     CertifiedBlock,
     Genesis,
     Height,
@@ -22,6 +22,7 @@ from node.base.types import (
     Signature,
     final_votes,
     genesis_signing_bytes,
+    predecessor_of,
     vote_signing_bytes,
 )
 from node.core.consensus import height_of
@@ -71,7 +72,7 @@ class Founder:
     def plan(self, others: Sequence[OrgId]) -> Step:
         """Continue the refounding in the file or, if there is none, start one with these other founders."""
         founders = tuple(sorted({self.org, *others}))
-        record = read_record(self.file) if self.file.exists() else self._start(founders)
+        record = read_record(self.file) if self.file.exists() else self._start(founders, is_named=bool(others))
         if others and record.founders != founders:
             raise RefoundingRefused(f"{self.file} has the founders {', '.join(record.founders)}; leave out --with")
         if self.org not in record.founders:
@@ -86,8 +87,9 @@ class Founder:
             return self._plan_unsigned(old, retired, record, verified)
         return self._plan_signed(old, retired, record, verified.successor)
 
-    def _start(self, founders: tuple[OrgId, ...]) -> Record:
-        if (signed := RetiredChain(self.folder, read_genesis(self.folder.genesis).body.digest).record).exists():
+    def _start(self, founders: tuple[OrgId, ...], *, is_named: bool) -> Record:
+        current = read_genesis(self.folder.genesis).body
+        if (signed := RetiredChain(self.folder, current.digest).record).exists():
             return read_record(signed)
         with own_ledger(self.folder) as ledger:
             if ledger is None:
@@ -95,6 +97,12 @@ class Founder:
                     f"{self.file} does not exist, and this member has no blocks to start it from: let another member "
                     "start it, or first run lepton chain import"
                 )
+            # Until the successor has a second block, other founders may still need the file that installed it.
+            if (predecessor := predecessor_of(current)) is not None and ledger.height() == predecessor.height + 1:
+                earlier = RetiredChain(self.folder, predecessor.chain)
+                is_repeated = not is_named or founders == tuple(card.body.org for card in current.cards)
+                if is_repeated and earlier.successor == current.digest.hex() and earlier.record.exists():
+                    return read_record(earlier.record)
             return Record(founders, take_snapshot(ledger, self.folder.root))
 
     def _old_genesis(self, record: Record) -> Genesis:
@@ -114,7 +122,9 @@ class Founder:
 
     def _plan_unsigned(self, old: Genesis, retired: RetiredChain, record: Record, verified: Verified) -> Step:
         keys = MemberKeys(load_member_keys(self.folder.root, self.passphrase))
-        if (snapshot := self._highest(old, record, keys)) is not record.snapshot:
+        dropped = self._block_since_retirement(record)
+        snapshot = self._highest(old, record, keys) if dropped is None else record.snapshot
+        if snapshot is not record.snapshot:
             record = replace(record, snapshot=snapshot)
             verified = self._verify(old, record)
         successor, height = verified.successor, snapshot.header.height
@@ -122,19 +132,22 @@ class Founder:
         if self.org in record.missing(record.retirements):
             record = self._with_retirement(record, organisation)
         can_sign = not record.missing(record.retirements)
-        votes = [vote for vote in last_votes(self.folder, old.body.digest) if height_of(vote) > height]
+        log = own_votes(self.folder, old.body.digest)
+        votes = [vote for vote in log.last if height_of(vote) > height + (dropped is not None)]
         voted = height_of(votes[0]) if votes and can_sign else Height(0)
         undecided = {describe_block(vote.block) for vote in votes if isinstance(vote, PreparedBlock)}
         lost = [f"{block}, which this member voted for but no founder has as final" for block in sorted(undecided)]
+        risks = self._risks(record, verified, voted, is_restored=log.is_restored)
+        if dropped is not None:
+            lost.insert(0, describe_block(dropped))
+            risks += (f"another founder has signed a successor without this member's final {lost[0]}",)
         if can_sign:
             record = self._with_endorsement(record, successor, organisation, node)
 
         def perform() -> None:
             retired.retire()
-            if not self.folder.votes.exists():
-                Users(self.folder).revoke_all()
             if can_sign:
-                retired.choose(successor.body.digest, signed=successor.block.header.height)
+                retired.choose(successor.body.digest, signed=None if log.is_restored else successor.block.header.height)
             self._save(retired, record, successor)
 
         question = (
@@ -142,7 +155,6 @@ class Founder:
             if can_sign
             else f"Retire this chain, to refound it with {', '.join(record.founders)} as members?"
         )
-        risks = self._risks(record, verified, voted)
         return Step(_result(retired, record, successor, lost), perform, question, risks)
 
     def _plan_signed(self, old: Genesis, retired: RetiredChain, record: Record, successor: Successor) -> Step:
@@ -175,6 +187,14 @@ class Founder:
 
         question = "" if retired.successor else "Retire this chain for good, for the successor that this member signed?"
         return Step(_result(retired, record, successor), perform, question)
+
+    def _block_since_retirement(self, record: Record) -> Block | None:
+        """The one block that this member got after cancelling, if others have signed and so cannot start again."""
+        if not record.endorsements or record.missing(record.retirements):
+            return None
+        with own_ledger(self.folder) as ledger:
+            last = None if ledger is None else ledger.block(ledger.height())
+        return last.block if last is not None and last.block.header.parent == record.snapshot.header.digest else None
 
     def _highest(self, old: Genesis, record: Record, keys: MemberKeys) -> Snapshot:
         """The record's snapshot if it continues this member's ledger, or this member's own if that is higher."""
@@ -219,13 +239,17 @@ class Founder:
         endorsement = Endorsement(self.org, genesis, Signature(node.sign(block_signing_bytes(successor))))
         return replace(record, endorsements=(*record.endorsements, endorsement))
 
-    def _risks(self, record: Record, verified: Verified, voted: Height) -> tuple[str, ...]:
+    def _risks(self, record: Record, verified: Verified, voted: Height, *, is_restored: bool) -> tuple[str, ...]:
         risks, height = [], record.snapshot.header.height
         if not is_majority(record.founders, verified.members):
             (other,) = {*verified.members.orgs} - {self.org}
             risks.append(f"one of two members is no majority, so {other} could also refound the network alone")
-        if not self.folder.votes.exists():
-            risks.append("this folder has no vote log, as after a restore, so it may already have signed a successor")
+        if is_restored:
+            risks.append("this folder lost its vote log, as in a restore, so it may already have signed a successor")
+            risks.append(
+                f"if the chain went on after block {height}, the later blocks are lost, with their charges to privacy "
+                "budgets and their revocations"
+            )
         if voted > height + 1:
             risks.append(f"this member voted at height {voted}, so final blocks after block {height} would be lost")
         return tuple(risks)

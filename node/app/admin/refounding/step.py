@@ -9,7 +9,7 @@ from typing import Any
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.types import Block, Digest, PeerMessage
-from node.core.consensus import ConsensusMessage
+from node.core.consensus import ConsensusMessage, height_of
 from node.edge.storage import FileVoteLog, SqliteReader
 
 _MESSAGE: Any = PeerMessage
@@ -58,13 +58,30 @@ def own_ledger(folder: Folder) -> Iterator[SqliteReader | None]:
         yield reader if reader.height() > 0 else None
 
 
-def last_votes(folder: Folder, chain: Digest) -> list[ConsensusMessage]:
-    """What the member signed at the highest height in its vote log. Raises `StoreError`."""
+@dataclass(frozen=True, slots=True)
+class OwnVotes:
+    """What the member's vote log says."""
+
+    last: tuple[ConsensusMessage, ...]
+    """What it signed at the highest height."""
+    is_restored: bool
+    """Whether the log was lost, and no block has shown since that the chain still runs. The folder may then be from
+    before a refounding, in which its keys have signed and voted."""
+
+
+def own_votes(folder: Folder, chain: Digest) -> OwnVotes:
+    """Raises `StoreError`."""
     log = FileVoteLog.open(folder.votes, chain)
     try:
-        return [decode(_MESSAGE, entry) for entry in log.entries()]
+        silence, last = log.silence, tuple(decode(_MESSAGE, entry) for entry in log.entries())
     finally:
         asyncio.run(log.close())
+    if silence is None:
+        return OwnVotes(last, is_restored=True)
+    with own_ledger(folder) as ledger:
+        height = 0 if ledger is None else ledger.height()
+    is_silent = silence.until > max([height + 1, *map(height_of, last)])
+    return OwnVotes(last, is_silent or (silence.recovered_at is not None and silence.recovered_at >= height))
 
 
 def describe_block(block: Block) -> str:

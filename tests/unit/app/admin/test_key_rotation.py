@@ -217,3 +217,14 @@ def test_a_reset_writes_a_later_card_with_new_keys_once_and_keeps_the_old_files(
     assert reset_keys(root, 7, PASSPHRASE) == new == read_card(Folder(root).card)
     assert before.items() < key_files(root).items()
     assert len(key_files(root)) == 8
+
+
+def test_a_reset_does_not_report_a_card_from_the_ledger_as_new(member):
+    root, card = member
+    write_card(Folder(root).card, change_addresses(root, card, PASSPHRASE, ["example.org:7400"]).card)
+
+    with pytest.raises(SettingsError, match="already has card 2"):
+        reset_keys(root, 1, PASSPHRASE)
+
+    # A number that was too high can be corrected.
+    assert [reset_keys(root, number, PASSPHRASE).body.sequence for number in (20, 2)] == [21, 3]

@@ -12,10 +12,12 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from node.app.admin.key_rotation import rotate_keys
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.errors import EXPLAINED
+from node.base.ports import Silence
 from node.base.types import (
     ZERO_DIGEST,
     Certificate,
@@ -24,10 +26,10 @@ from node.base.types import (
     genesis_signing_bytes,
 )
 from node.cli.main import lepton
-from node.edge.storage import FileVoteLog, SqliteReader, read_genesis, sign_card, write_genesis_draft
+from node.edge.storage import FileVoteLog, KeyName, SqliteReader, read_genesis, sign_card, write_genesis_draft
 from node.edge.storage.refounding import read_record, take_snapshot, write_record
 from node.ledger import protocol
-from node.ledger.contracts import membership, privacy, resources, sharing, tasks, training
+from node.ledger.contracts import membership, privacy, resources, sharing, studies, tasks, training
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import RefoundingRefused
 from node.ledger.overlay import Overlay
@@ -35,7 +37,7 @@ from node.ledger.refounding.carry import RULES
 from node.ledger.refounding.record import Endorsement, Record, block_signing_bytes, verify_record
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.snapshot import Chunk
-from tests.tools.stopped_network import StoppedNetwork
+from tests.tools.stopped_network import PASSPHRASE, StoppedNetwork
 from tests.tools.variants import long
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -97,6 +99,15 @@ def set_budget(net, org, limit):
     net.call(org, privacy.NAME, "set-budget", privacy.SetBudget(f"{org}/rows", limit, "1e-05"))
 
 
+def keep_silent(net, org, silence):
+    async def write():
+        votes = FileVoteLog.open(net.folder(org).votes, net.genesis.body.digest)
+        await votes.keep_silent(silence)
+        await votes.close()
+
+    asyncio.run(write())
+
+
 @pytest.fixture
 def net(tmp_path):
     network = StoppedNetwork(tmp_path / "net", TRIO)
@@ -153,6 +164,35 @@ def test_only_open_work_ends(tmp_path):
     }
     net.resume_from("ada", TRIO)
     net.call("ada", training.CONTRACT, "approve", training.Approve(job, ZERO_DIGEST, 1, ()), "wrong-state")
+
+
+def test_a_private_query_that_never_started_is_not_refunded_and_binds_the_amendment(net):
+    def activate(owners, amends=None):
+        terms = studies.StudyTerms("heart", "tests", owners, ("ada",), ("count",), 9, until_ms, b"plan", amends=amends)
+        id_ = net.call("ada", studies.CONTRACT, "propose-private", private := studies.PrivateTerms(terms, limit))
+        for org in owners:
+            used = (training.Used(f"{org}/rows", 1, None),)
+            net.call(org, studies.CONTRACT, "approve", studies.Approve(id_, ZERO_DIGEST, 10, used))
+        return id_, private
+
+    def ask(study, cost, code="ok"):
+        return net.call("ada", studies.CONTRACT, "ask-private", studies.AskPrivate(study, "count", 1, b"", cost), code)
+
+    limit, until_ms = studies.PrivacyLimit(500, None), net.last.block.header.time_ms + DAY_MS
+    study, _ = activate(TRIO)
+    query = ask(study, 400)
+
+    result = refound(net.root, "ada", "bob")
+
+    net.resume_from("ada", ("ada", "bob"))
+    assert [privacy.spent(net.state, f"{org}/rows") for org in TRIO] == [400] * 3
+    assert not any(b"refundable" in key for key in state_of(net.root / "ada"))
+    assert f"proposed query {query.hex()[:8]} (count), whose privacy cost is not refunded" in result["not_carried"]
+    amendment, proposal = activate(("ada", "bob"), study)
+    lower = studies.PrivateTerms(replace(proposal.terms, amends=amendment), studies.PrivacyLimit(399, None))
+    net.call("ada", studies.CONTRACT, "propose-private", lower, "below-spent")
+    ask(amendment, 101, "over-limit")
+    ask(amendment, 100)
 
 
 @pytest.mark.parametrize("order", [("ada", "bob"), ("bob", "ada")])
@@ -332,8 +372,109 @@ def test_a_retirement_keeps_the_daemon_out_until_it_is_cancelled(net):
     set_budget(net, "ada", 5)
     net.storing = ["ada"]
     set_budget(net, "ada", 4)
+    set_budget(net, "ada", 3)
     step(net.root, "bob")
-    assert "but this member has block 8" in refusal(net.root, "ada")
+    assert "but this member has block 9" in refusal(net.root, "ada")
+
+
+def test_a_founder_that_cancelled_and_got_one_more_block_can_still_sign_what_another_signed(net):
+    step(net.root, "ada", "--with", "bob")
+    chain = step(net.root, "bob")["chain"]
+    assert "tell the other founders" in run(net.root / "ada", "network", "refound", "--cancel")
+    net.storing = ["ada"]
+    set_budget(net, "cid", 5)
+
+    assert "without this member's final block 7 (privacy.set-budget by cid)" in refusal(net.root, "ada")
+    result = step(net.root, "ada", "--accept-fork")
+
+    assert result["not_carried"][-1] == "block 7 (privacy.set-budget by cid)"
+    assert [(each["state"], each["chain"]) for each in (result, step(net.root, "bob"))] == [("installed", chain)] * 2
+
+
+@pytest.mark.parametrize("words", [(), ("--with", "bob"), ("--accept-fork",)])
+def test_a_file_that_is_lost_after_installing_is_written_again(net, words):
+    step(net.root, "ada", "--with", "bob")
+    step(net.root, "bob")
+    chain = step(net.root, "ada")["chain"]
+
+    assert step(net.root, "ada", *words, file="other")["chain"] == chain
+    assert step(net.root, "bob", file="other")["state"] == "installed"
+
+
+def test_a_restored_founder_that_signs_again_gets_no_vote_log(net, tmp_path):
+    backup = shutil.copytree(net.root / "bob", tmp_path / "backup")
+    step(net.root, "ada", "--with", "bob")
+    shutil.copy(net.root / "file", net.root / "mail")
+    chain = [step(net.root, org) for org in ("bob", "ada", "bob")][-1]["chain"]
+    net.restore("bob", backup)
+
+    assert "after block 6, the later blocks are lost, with their charges" in refusal(net.root, "bob", file="mail")
+    step(net.root, "bob", "--accept-fork", file="mail")
+
+    assert step(net.root, "bob")["chain"] == chain
+    assert not net.folder("bob").votes.exists()
+
+
+@pytest.mark.parametrize("silence", [Silence(7, recovered_at=6), Silence(9)], ids=["recovered", "silent"])
+def test_a_vote_log_from_after_a_restore_counts_only_once_the_chain_has_gone_on(net, silence):
+    keep_silent(net, "bob", silence)
+    step(net.root, "ada", "--with", "bob")
+
+    assert "may already have signed a successor" in refusal(net.root, "bob")
+    net.extend()
+    net.extend()
+    assert step(net.root, "bob")["state"] == "signed"
+    step(net.root, "ada")
+    keep_silent(net, "cid", replace(silence, until=silence.until + 2, recovered_at=silence.recovered_at and 8))
+    step(net.root, "cid", file="ada/genesis.json")
+    assert not net.folder("cid").votes.exists()
+
+
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_a_folder_that_knows_only_the_first_founder_does_not_follow_its_word(tmp_path, has_ledger):
+    net = StoppedNetwork(tmp_path, ["ada"])
+    net.extend()
+    early = shutil.copy(net.folder("ada").ledger, tmp_path / "early")
+    for org in ("bob", "cid"):
+        net.admit(org)
+    body = derive_successor(net.genesis.body, net.last.block.header, net.state, ("ada", "bob")).body
+    alone = replace(body, cards=body.cards[:1])
+    write_genesis_draft(tmp_path / "alone", alone, {"ada": net.organisation("ada").sign(genesis_signing_bytes(alone))})
+    net.folder("bob").ledger.unlink()
+    if has_ledger:
+        shutil.copy(early, net.folder("bob").ledger)
+
+    assert f"compare its chain id, {alone.digest.hex()}" in refusal(tmp_path, "bob", file="alone")
+
+
+def test_a_superseded_organisation_key_does_not_count_towards_a_majority(net):
+    body = derive_successor(net.genesis.body, net.last.block.header, net.state, ("ada", "bob")).body
+    signatures = {org: net.organisation(org).sign(genesis_signing_bytes(body)) for org in ("ada", "bob")}
+    write_genesis_draft(net.root / "file", body, signatures)
+    new = rotate_keys(net.root / "bob", [KeyName.ORGANISATION], net.card("bob"), PASSPHRASE, tls_days=1)
+    net.call("bob", membership.NAME, "present", membership.Present(new.card, new.endorsement))
+
+    assert "only 1 of the 3 members" in refusal(net.root, "cid")
+
+
+def test_following_another_successor_than_the_signed_one_needs_acceptance(net, tmp_path):
+    twin = shutil.copytree(net.root / "bob", tmp_path / "twin")
+    step(net.root, "bob", "--with", "cid", file="first")
+    signed = step(net.root, "cid", file="first")["chain"]
+    shutil.rmtree(net.root / "bob")
+    twin.rename(net.root / "bob")
+    refound(net.root, "ada", "bob")
+
+    assert f"has signed another successor, {signed[:16]}" in refusal(net.root, "cid", file="ada/genesis.json")
+
+
+def test_a_key_reset_asks_in_a_folder_that_has_a_vote_log(net):
+    words, card = ["--dir", str(net.root / "ada"), "keys", "reset", "--after-card", "1"], net.card("ada")
+
+    declined = CliRunner().invoke(lepton, words, input="n\n")
+
+    assert ("lepton keys rotate" in declined.output, net.card("ada")) == (True, card)
+    assert "Card 2 of ada" in run(net.root / "ada", *words[2:], "--yes")
 
 
 @pytest.mark.parametrize("cut", [0, 30, -1])
@@ -361,7 +502,7 @@ def test_a_backup_from_before_neither_signs_silently_nor_votes_with_a_new_log(ne
     for file in ("file", "ada/genesis.json"):
         net.restore("bob", backup)
         assert "may already have signed a successor" in refusal(net.root, "bob", file="second")
-        assert step(net.root, "bob", file=file)["chain"] == chain
+        assert step(net.root, "bob", *["--accept-fork"] * (file != "file"), file=file)["chain"] == chain
         assert not net.folder("bob").votes.exists()
         assert "never signs a second" in refusal(net.root, "bob", file="second")
 
@@ -415,7 +556,7 @@ def test_a_network_is_refounded_twice_from_pruned_ledgers_and_with_expired_certi
     first = refound(net.root, "ada", "bob")
     shutil.copy(net.folder("ada").genesis, net.root / "first.json")
 
-    second = step(net.root, "bob", "--accept-fork", file="second")
+    second = step(net.root, "bob", "--with", "bob", "--accept-fork", file="second")
 
     assert (second["state"], second["height"]) == ("installed", first["height"] + 1)
     net.resume_from("bob", ["bob"])
