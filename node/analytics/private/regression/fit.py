@@ -30,16 +30,24 @@ SEARCH_SCORE: Final = 0.14
 SEARCH_INFORMATION: Final = 0.16
 FINAL_SCORE: Final = 0.32
 FINAL_INFORMATION: Final = 0.32
-MEAT: Final = 0.05
+MEAT: Final = 0.03
+PULL: Final = 0.02
 WEIGHTS: Final = 0.01
 RESIDUALS: Final = 0.12
 """Taken off the top in a linear model of a number, for histograms of the scores. Half is for the last one."""
+EXTRA_PULL: Final = 0.03
+"""Likewise for the pull, since such a model is more often misspecified."""
 JUMP_SQUARED_MAX: Final = 3.0
 """An indicator's squared effect on z, relative to `Norms.leverage`."""
 _NUMBER_VARIANCE: Final = 0.06
 """The tails of a number's residuals add about as much noise as an event with this variance has."""
 
+_MEAT_MAX: Final = 0.35
+_PULL_FULL: Final = 0.1
+"""A row pulls in full once it can lose this part of the score's norm."""
 _BINS: Final = 32
+_STANDS_OUT: Final = 4.0
+"""A bin of the scores' histogram counts from this many standard deviations of its noise."""
 _HEADROOM: Final = 32.0
 """A histogram of the scores reaches this far above the current norm."""
 _SEARCH_MARGIN: Final = 0.7
@@ -64,6 +72,8 @@ class Model:
     """The transposed design matrix, and the outcome."""
     share: float
     """The part of the query's cost that is left for the fit."""
+    noise: float
+    """The standard deviation of a sum of norm 1 at the whole cost."""
 
     @property
     def lengths(self) -> tuple[int, ...]:
@@ -71,11 +81,16 @@ class Model:
         matrix, scores = triangle_size(self.size), 0 if self.is_event else _BINS
         step = self.size + matrix
         search = (*[step + scores] * SEARCH_ROUNDS, *[scores] * bool(scores))
-        return (*search, *[step] * (FINAL_ROUNDS - 1), step + matrix + 1)
+        return (*search, *[step] * (FINAL_ROUNDS - 1), 2 * step + 1)
+
+    @property
+    def extra_meat(self) -> float:
+        """Taken off the top for the meat, whose noise fades more slowly than the estimate's as the budget grows."""
+        return min(max((0.09 if self.is_event else 0.18) / self.noise, MEAT), _MEAT_MAX) - MEAT
 
     def part(self, share: float) -> float:
         """The part of the query's cost for one of the constants above."""
-        return share * self.share * (1 if self.is_event else 1 - RESIDUALS)
+        return share * self.share * (1 - self.extra_meat - (RESIDUALS + EXTRA_PULL) * (not self.is_event))
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +106,11 @@ class Norms:
     """For w |z|², times the row's variance relative to the average."""
 
     @staticmethod
-    def choose(model: Model, units: float, event_rate: float, noise: float) -> "Norms":
-        """`noise` is the standard deviation of a sum of norm 1 at the whole cost."""
+    def choose(model: Model, units: float, event_rate: float) -> "Norms":
+        """`event_rate` is ignored for a number."""
         size, variance = model.size, event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE
-        score = math.sqrt(units * variance / size) / noise
-        information = units / (noise * size * math.sqrt(size))
+        score = math.sqrt(units * variance / size) / model.noise
+        information = units / (model.noise * size * math.sqrt(size))
         return Norms(
             math.sqrt(size * max(1, 2.2 * math.sqrt(score) - 1.6)), 1.5 * size * math.sqrt(max(1, information / 12))
         )
@@ -142,7 +157,23 @@ class Point:
             z, weights, residuals, _ = self._rows(frame)
             return _outer(z * (weights * residuals / self.score_norm))
 
-        return NoisySum(triangle_size(self.model.size), 1.0, self.model.part(MEAT), contributions)
+        model = self.model
+        return NoisySum(
+            triangle_size(model.size), 1.0, model.part(MEAT) + model.extra_meat * model.share, contributions
+        )
+
+    def pull(self) -> NoisySum:
+        """The direction of the score that the weights remove. For an event, its mean is zero if the model is right."""
+
+        def contributions(frame: Frame) -> Array:
+            z, weights, residuals, _ = self._rows(frame)
+            sizes = np.abs(residuals)
+            largest = np.maximum(sizes, 1 - sizes) if self.model.is_event else sizes
+            lost = (1 - weights) * largest * np.sqrt(_column_sums(z * z))
+            return (z * ((1 - weights) * residuals / np.maximum(lost, _PULL_FULL * self.score_norm))).T
+
+        extra = 0 if self.model.is_event else EXTRA_PULL * self.model.share
+        return NoisySum(self.model.size, 1.0, self.model.part(PULL) + extra, contributions)
 
     def lost_weight(self) -> NoisySum:
         """The sum of 1 - w. A row in which the model is undefined has no weight."""
@@ -183,6 +214,8 @@ class Fit:
     """The sandwich estimate of the coefficients' covariance."""
     noise: Array
     """The covariance that the noise adds."""
+    margin: Array
+    """An allowance for the noise in `sampling`."""
     swamped: Array
     """The part of the total covariance in directions whose information cannot be told from zero."""
     step: Array
@@ -191,7 +224,13 @@ class Fit:
     """The difference between the last round's estimate and that of the final rounds before it."""
     drift_noise: Array
     """The covariance of `drift` if the fit has converged."""
+    pull: Array
+    """The direction in which the downweighted rows would move the estimate."""
+    pull_noise: Array
+    """The covariance of `pull` if they agree with the other rows."""
     mean_weight: float
+    unnoticed: float
+    """How many residuals beyond the limit could hide in the noise. 0 for an event."""
 
 
 def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array) -> Steps[Fit]:
@@ -221,11 +260,13 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
         point, moves = _search(point, moves, units, score, information)
         if lengths:
             point = _with_norm(point, lengths[0], _SEARCH_MARGIN)
+    unnoticed = 0.0
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
         # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
-        point = _with_norm(point, last, min(1.4 + 30 * last.sd / units, 3))
-    return (yield from _average(point, moves, units))
+        point = _with_norm(point, last, min(1.4 + 80 * last.sd / units, 3))
+        unnoticed = _STANDS_OUT * last.sd
+    return (yield from _average(point, moves, units, unnoticed))
 
 
 def _search(point: Point, moves: Array, units: float, score: NoisyTotal, total: NoisyTotal) -> tuple[Point, Array]:
@@ -270,7 +311,7 @@ def _with_norm(point: Point, lengths: NoisyTotal, margin: float) -> Point:
     counts = lengths.values / lengths.sd
     if not counts.max() > 2.5:
         return point
-    top = int(np.argmax(counts >= min(counts.max(), 4)))
+    top = int(np.argmax(counts >= min(counts.max(), _STANDS_OUT)))
     while top and counts[top - 1] > 2:
         top -= 1
     return replace(point, score_norm=_bounded(margin * _HEADROOM * point.score_norm * math.sqrt(math.ldexp(1, -top))))
@@ -280,13 +321,14 @@ def _bounded(norm: float) -> float:
     return min(norm, NORM_MAX) if norm > NORM_MIN else NORM_MIN
 
 
-def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
+def _average(point: Point, moves: Array, units: float, unnoticed: float) -> Steps[Fit]:
     """Each round starts from the mean of the earlier rounds' Newton estimates."""
     size = point.model.size
     points, scores, informations = np.zeros(size), np.zeros(size), np.zeros((size, size))
     for done in range(1, FINAL_ROUNDS + 1):
         sums = point.score(FINAL_SCORE / FINAL_ROUNDS), point.information(FINAL_INFORMATION / FINAL_ROUNDS)
-        score, total, *others = yield (*sums, point.meat(), point.lost_weight()) if done == FINAL_ROUNDS else sums
+        checks = (point.meat(), point.pull(), point.lost_weight()) if done == FINAL_ROUNDS else ()
+        score, total, *others = yield (*sums, *checks)
         points, scores = points + point.coefficients, scores + score.values
         informations = informations + _matrix(total.values, size)
         sd = total.sd / math.sqrt(done)
@@ -296,9 +338,13 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
         step = apply(inverse, scores / done)
         taken = step if done == FINAL_ROUNDS else _limited(step, point, moves)
         point = replace(point, coefficients=points / done + taken)
-    meat, lost = others
+    meat, pull, lost = others
+    lost_weight = min(max(float(lost.values[0]), 0), units)
     spectrum, squared_norm = decompose(_matrix(meat.values, size)), point.score_norm * point.score_norm
-    middle = spectrum.matrix(np.maximum(spectrum.values, meat.sd / 2) * squared_norm)
+    middle = spectrum.matrix(np.maximum(spectrum.values, 0) * squared_norm)
+    # Without a standard deviation of its noise as a margin, a single result's meat can be far too small.
+    # An event's scores are close to their norm, so half of that is enough.
+    margin = np.eye(size) * (meat.sd * squared_norm * (0.5 if point.model.is_event else 1))
     # The noise in the information matrix acts on the step.
     noise = np.eye(size) * (score.sd * score.sd / FINAL_ROUNDS + sd * sd * dot(step, step) / 2)
     noise += np.multiply.outer(step, step) * (sd * sd / 2)
@@ -309,11 +355,16 @@ def _average(point: Point, moves: Array, units: float) -> Steps[Fit]:
         point,
         _sandwich(inverse, middle),
         _sandwich(inverse, noise),
-        _sandwich(weak, middle + noise),
+        _sandwich(inverse, margin),
+        _sandwich(weak, middle + noise + margin),
         step,
         apply(inverse, score.values),
         _sandwich(inverse, noise * (FINAL_ROUNDS * FINAL_ROUNDS / (FINAL_ROUNDS - 1))),
-        min(max(1 - float(lost.values[0]) / units, 0), 1),
+        apply(inverse, pull.values),
+        # Besides the noise, about two rows for each lost unit of weight pull in a random direction.
+        multiply(inverse, inverse) * (pull.sd * pull.sd + 2 * lost_weight / size),
+        1 - lost_weight / units,
+        unnoticed,
     )
 
 

@@ -18,7 +18,7 @@ from node.analytics.private.regression.fit import (
     fit,
 )
 from node.analytics.private.regression.scaling import Scaling, is_binary, standardize
-from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize, row_sums
+from node.analytics.queries.regression.algebra import Array, apply, dot, log, multiply, orthonormalize, row_sums
 from node.analytics.queries.regression.contrasts import parse_contrast
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.fitted import finite
@@ -67,7 +67,9 @@ class PrivateGlm(PrivateProcedure):
             raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
         self._contrasts = [(text, parse_contrast(text, names)) for text in query.contrasts]
         is_logistic, share = query.family == "binomial", 1 - self._scaling.share
-        self._model = Model(len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share)
+        self._model = Model(
+            len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share, self.noise_sd(1, 1)
+        )
 
     @property
     def lengths(self) -> tuple[int, ...]:
@@ -76,21 +78,23 @@ class PrivateGlm(PrivateProcedure):
     def steps(self) -> Steps[Result]:
         model, summary = self._model, (yield from self._scaling.steps())
         rate = summary.outcome.centre
-        norms = Norms.choose(model, summary.units, rate, self.noise_sd(1, 1))
+        norms = Norms.choose(model, summary.units, rate)
         basis, jumps = standardize(self.analysis, self._query, summary, math.sqrt(JUMP_SQUARED_MAX * norms.leverage))
         found = yield from fit(model, summary, norms, basis, jumps)
         deviations = 1 / np.sqrt(row_sums(np.square(found.point.basis)))
+        limit = found.point.score_norm / math.sqrt(model.size)
         return self._describe(found, np.where(jumps > 0, jumps / np.diag(basis), deviations)) | {
             "units": summary.units,
             "mean_weight": finite(found.mean_weight),
             "is_outcome_rare": model.is_event and min(rate, 1 - rate) * summary.units < 3 * summary.count_sd,
-            "residual_limit": None if model.is_event else found.point.score_norm / math.sqrt(model.size),
+            "residual_limit": None if model.is_event else limit,
+            "unnoticed_residuals": found.unnoticed if self._can_exceed(limit) else 0.0,
         }
 
     def forecast(self, units: int) -> list[Forecast]:
         """For uncorrelated covariates, equally frequent levels, and events in a quarter of the rows."""
         model, units = self._model, max(units, 1)
-        norms = Norms.choose(model, units, _EVENT_RATE, self.noise_sd(1, 1))
+        norms = Norms.choose(model, units, _EVENT_RATE)
         deviation = math.sqrt(_EVENT_RATE * (1 - _EVENT_RATE)) if model.is_event else 1
         norm = norms.length * ((1 - _EVENT_RATE) / deviation if model.is_event else _RESIDUAL_NORM)
         ratio = self.noise_sd(norm, model.part(FINAL_SCORE)) / math.sqrt(units)
@@ -104,6 +108,13 @@ class PrivateGlm(PrivateProcedure):
             units_of = ["per SD"] * (not all(levels)) + ["in residual SDs"] * (not model.is_event)
             rows.append(Forecast(", ".join([quantity, *units_of]), ratio * own, own))
         return rows
+
+    def _can_exceed(self, limit: float) -> bool:
+        """Whether the outcome's range leaves room for residuals well beyond the limit."""
+        outcome, analysis = self._query.outcome, self.analysis
+        is_plain = self._query.response.transform == "none" and analysis.is_numeric(outcome)
+        bounds = analysis.numeric(outcome).range if is_plain else None
+        return bounds is None or bounds[1] - bounds[0] > 2 * limit
 
     def _level_count(self, variable: Variable) -> int:
         """0 for a measurement."""
@@ -131,7 +142,7 @@ class PrivateGlm(PrivateProcedure):
             for column, row in zip(columns, basis, strict=True)
         ]
         is_known = np.array([term["estimate"] is not None for term in terms])
-        covariance = multiply(multiply(basis, found.sampling + found.noise), basis.T)
+        covariance = multiply(multiply(basis, found.sampling + found.noise + found.margin), basis.T)
         covariance = np.where(np.logical_and.outer(is_known, is_known), (covariance + covariance.T) / 2, np.nan)
         result = {
             "terms": terms,
@@ -140,8 +151,13 @@ class PrivateGlm(PrivateProcedure):
             "contrasts": [{"name": text} | _estimate(found, apply(basis.T, each)) for text, each in self._contrasts],
             "possibly_infinite": [
                 column.name
-                for column, term, step, span in zip(columns, terms, apply(basis, found.step), spans, strict=True)
-                if self._model.is_logistic and column.parts and _may_be_infinite(term, step, span, found.mean_weight)
+                for column, term, row, span in zip(columns, terms, basis, spans, strict=True)
+                if self._model.is_logistic and column.parts and _may_be_infinite(found, term, row, span)
+            ],
+            "pulled": [
+                term["name"]
+                for term, row in zip(terms, basis, strict=True)
+                if term["estimate"] is not None and _is_pulled(found, row)
             ],
         }
         if self._query.anova:
@@ -157,8 +173,8 @@ class PrivateGlm(PrivateProcedure):
 def _estimate(found: Fit, direction: Array) -> Result:
     """A combination of the fit's coefficients, or the reason why it has no estimate."""
     sampling, noise, swamped, drift_noise = (
-        dot(direction, apply(matrix, direction))
-        for matrix in (found.sampling, found.noise, found.swamped, found.drift_noise)
+        _variance(direction, matrix)
+        for matrix in (found.sampling, found.noise + found.margin, found.swamped, found.drift_noise)
     )
     value, drift, variance = dot(direction, found.point.coefficients), dot(direction, found.drift), sampling + noise
     problem = None
@@ -171,7 +187,17 @@ def _estimate(found: Fit, direction: Array) -> Result:
     return {"estimate": value, "std_error": math.sqrt(variance), "noise_std_error": math.sqrt(noise), "problem": None}
 
 
-def _may_be_infinite(term: Result, step: float, span: float, mean_weight: float) -> bool:
+def _variance(direction: Array, covariance: Array) -> float:
+    return dot(direction, apply(covariance, direction))
+
+
+def _is_pulled(found: Fit, direction: Array) -> bool:
+    """Whether the downweighted rows would move an estimate. Chance flags a few percent of models, of any size."""
+    pull = dot(direction, found.pull)
+    return pull * pull > (5 + 2 * log(len(direction))) * _variance(direction, found.pull_noise)
+
+
+def _may_be_infinite(found: Fit, term: Result, direction: Array, span: float) -> bool:
     """Whether a significant effect may be separation.
 
     In a group without events, every Newton step is 1 in log odds. If all rows are separated, most lose their weight.
@@ -179,7 +205,8 @@ def _may_be_infinite(term: Result, step: float, span: float, mean_weight: float)
     estimate = term["estimate"]
     if estimate is None or abs(estimate) < 2 * term["std_error"]:
         return False
-    return mean_weight < 0.5 or bool((step * math.copysign(1, estimate) + 2 * term["noise_std_error"]) * span >= 1)
+    step, noise = dot(direction, found.step), math.sqrt(max(_variance(direction, found.noise), 0))
+    return found.mean_weight < 0.5 or bool((step * math.copysign(1, estimate) + 2 * noise) * span >= 1)
 
 
 def _wald(estimates: Array, covariance: Array) -> float | None:

@@ -169,6 +169,56 @@ def test_intervals_cover_the_truth_and_the_forecast_is_close(outcome, family, un
         assert 0.5 < row.noise_sd / row.sampling_se / np.nanmedian(ratios) < 2
 
 
+@pytest.mark.parametrize(("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial")])
+def test_noise_in_the_sandwich_leaves_no_interval_much_too_narrow(outcome, family):
+    """A few large residuals set the score's norm, and so the noise in its variance."""
+    rng = np.random.default_rng(12)
+    rows = registry(rng, 2000)
+    rows["cost"] = rng.normal(size=2000) * np.where(np.arange(2000) % 200, 1, 10)
+    _, covariance = ordinary_fit([np.ones(2000), rows["age"], rows["sex"]], rows[outcome], family)
+    analysis = model(f"{outcome} ~ age + sex", family, epsilon=1000, share=0.15)
+
+    errors = [values(private_report(analysis, rows, rng.standard_normal), "std_error") for _ in range(15)]
+
+    ratios = errors / np.sqrt(np.diag(covariance))
+    assert 0.87 < ratios.min() <= ratios.max() < 1.5
+
+
+@pytest.mark.parametrize(("outcome", "family"), [("cost", "gaussian"), ("disease", "binomial")])
+def test_downweighted_rows_that_disagree_get_a_warning(outcome, family):
+    rng = np.random.default_rng(13)
+    rows = registry(rng, 15_000)
+    rows["income"] = np.exp(rng.normal(9, 1.2, 15_000))
+    predictor = np.log(rows["income"]) - 9
+    rows |= {"cost": predictor + rng.normal(size=15_000), "disease": 1 * (rng.logistic(size=15_000) < predictor / 2)}
+    estimate, _ = ordinary_fit([np.ones(15_000), rows["income"]], rows[outcome], family)
+
+    wrong, right = (
+        private_report(model(f"{outcome} ~ {term}", family), rows, rng.standard_normal)
+        for term in ("income", "log(income)")
+    )
+
+    assert abs(values(wrong, "estimate") - estimate)[1] > 2 * values(wrong, "std_error")[1]
+    assert "income" in wrong.json["pulled"]
+    assert wrong.warnings[0].startswith("The downweighted rows disagree with this fit")
+    assert right.warnings == ()
+
+
+def test_outliers_that_can_hide_in_the_noise_get_a_warning_unless_the_range_excludes_them():
+    rng = np.random.default_rng(14)
+    rows = registry(rng, 1000) | {"cost": rng.normal(size=1000) + 100 * (np.arange(1000) % 50 == 0)}
+
+    wide, narrow = (
+        private_report(model("cost ~ sex", columns=COLUMNS | {"cost": numeric(-4, high)}), rows, rng.standard_normal)
+        for high in (200, 4)
+    )
+
+    assert wide.json["terms"][0]["ci_high"] < rows["cost"][rows["sex"] == 0].mean()
+    assert wide.json["unnoticed_residuals"] > 20
+    assert any(text.startswith("Noise could hide about") for text in wide.warnings)
+    assert narrow.warnings == ()
+
+
 @pytest.mark.parametrize("epsilon", [4, 1000])
 @pytest.mark.parametrize(
     ("right", "stages", "unknown"),

@@ -1,5 +1,6 @@
 """The report of a private linear or logistic model."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
@@ -30,6 +31,8 @@ from node.analytics.reports.format4.regression import _add, _add_covariance
 from node.analytics.reports.format4.term_labels import label_forest
 
 _LOW_WEIGHT: Final = 0.6
+_UNNOTICED_SHARE: Final = 0.005
+"""A warning appears if this share of the rows could hide beyond the limit on residuals."""
 _PROBLEMS: Final = {
     "swamped": "No estimate (NA) for {}: noise swamps the information about them. A level may be rare or empty, "
     "terms may be collinear, or a range may be far too wide. Merge or remove levels, choose a frequent reference with "
@@ -57,17 +60,23 @@ def report(result: Result, analysis: Analysis) -> Report:
         "converged": not diverging and any(term["estimate"] is not None for term in terms),
         "diverging": diverging,
         "possibly_infinite": list(map(str, result["possibly_infinite"])),
+        "pulled": list(map(str, result["pulled"])),
         "robust": True,
         "nobs": round(result["units"]),
         "df_residual": None,
         "rank": sum(term["estimate"] is not None for term in terms),
-        **{key: finite(result[key]) for key in ("mean_weight", "residual_limit")},
+        **{key: finite(result[key]) for key in ("mean_weight", "residual_limit", "unnoticed_residuals")},
     }
     base = Report(
         title=f"{style.title}: {query.formula}",
         tables=(_table("Coefficients", "Term", terms, style),),
         facts=(*_facts(json, analysis, query), noise_fact(shares)),
-        warnings=(*_warnings(result, [*terms, *contrasts]), *noise_warnings(shares), *_trends(analysis, query)),
+        warnings=(
+            *_warnings(result, [*terms, *contrasts]),
+            *_biases(json, analysis),
+            *noise_warnings(shares),
+            *_trends(analysis, query),
+        ),
         figure=forest and label_forest(forest, result, analysis),
         json=json,
     )
@@ -103,7 +112,9 @@ def _facts(json: Result, analysis: Analysis, query: Glm) -> Iterator[tuple[str, 
         "model is misspecified, the intervals are for this weighted fit, which can differ from the ordinary one",
     )
     if json["residual_limit"] is not None:
-        yield "Residuals", f"limited to about ±{number(json['residual_limit'], 2)}, so rarer, larger ones count less"
+        count = math.ceil(stable(json["unnoticed_residuals"]))
+        hidden = f"; up to about {count:,} of them could go unnoticed" * bool(count)
+        yield "Residuals", f"limited to about ±{number(json['residual_limit'], 2)}, so larger ones count less{hidden}"
     variables = (query.response, *query.variables)
     if partial := [each.label for each in variables if each.transform in ("log", "sqrt")]:
         yield "Left out", f"any rows in which {' or '.join(partial)} is undefined"
@@ -127,6 +138,25 @@ def _warnings(result: Result, estimates: list[Result]) -> Iterator[str]:
         yield (
             "Much of the rows' weight was lost, so the fit may describe only some of them. The causes are extreme or "
             "undefined values, an outcome that is almost determined, and too little budget for this many terms."
+        )
+
+
+def _biases(json: Result, analysis: Analysis) -> Iterator[str]:
+    """The reasons why an interval may not hold the ordinary estimate."""
+    if json["pulled"]:
+        yield (
+            "The downweighted rows disagree with this fit, so the ordinary estimates (R's lm or glm) may be outside "
+            f"these intervals, above all for {', '.join(json['pulled'])}. Take the log() of skewed columns, add a "
+            "missing term, or use a larger --spend."
+        )
+    if json["rank"] and stable(json["unnoticed_residuals"]) > _UNNOTICED_SHARE * json["nobs"]:
+        count = math.ceil(stable(json["unnoticed_residuals"]))
+        units = "rows" if analysis.plan.unit is None else "persons"
+        yield (
+            f"Noise could hide about {count:,} of the {json['nobs']:,} {units} "
+            f"with residuals beyond ±{number(json['residual_limit'], 2)}. If the outcome has such outliers, the "
+            "ordinary estimates (R's lm) may be outside these intervals, above all the intercept. Take the log() of "
+            "a skewed outcome, or use a larger --spend."
         )
 
 
