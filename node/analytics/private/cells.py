@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError
-from node.analytics.private.procedure import Forecast, NoisySum, NoisyTotal, PrivateProcedure, Steps
+from node.analytics.private.procedure import Forecast, NoisySum, NoisyTotal, PrivateProcedure, Steps, Vectors
 from node.analytics.queries.km import check_survival, event_code, grid_points, time_grid
 from node.analytics.spec.descriptive import Crosstab, Histogram
 from node.analytics.spec.query import Analysis
@@ -19,6 +19,9 @@ from node.analytics.sums.procedure import Result
 
 CELLS_MAX: Final = 100_000
 _SIZES_SHARE: Final = 0.125
+_CENSORED, _SIDE = 0.99, 0.14
+"""A censored row's entries for its time on the grid, and for whether it reached that time. Their norm is below 1."""
+_ABOVE_ROUNDING_ERROR: Final = 1 + 1e-12
 
 Indices = NDArray[np.int64]
 
@@ -129,16 +132,23 @@ class PrivateKaplanMeier(_Cells):
 
     @property
     def lengths(self) -> tuple[int, ...]:
-        return (self._size + self._shape[0],)
+        return (self._size + self._size // 2 + self._shape[0],)
 
     def steps(self) -> Steps[Result]:
         """With the groups' sizes, an early number at risk doesn't carry the noise of all later times."""
         groups = self._shape[0]
         cells, sizes = yield (
-            NoisySum(self._size, 1.0, 1 - _SIZES_SHARE, lambda frame: (self._cells(frame), 1.0)),
+            NoisySum(self._size + self._size // 2, 1.0, 1 - _SIZES_SHARE, self._vectors),
             NoisySum(groups, 1.0, _SIZES_SHARE, lambda frame: (self._cells(frame) // (self._size // groups), 1.0)),
         )
-        return self._result(cells) | {"sizes": sizes.values.tolist(), "size_sd": sizes.sd}
+        counts = cells.values[: self._size].reshape(self._shape) / [[1.0], [_CENSORED]]
+        sides = cells.values[self._size :].reshape(groups, -1) / _SIDE
+        return self._result(NoisyTotal(counts, cells.sd)) | {
+            "censored_sd": cells.sd / _CENSORED,
+            "reached": ((counts[:, 1] + sides) / 2).tolist(),
+            "sizes": sizes.values.tolist(),
+            "size_sd": sizes.sd,
+        }
 
     def forecast(self, units: int) -> list[Forecast]:
         """For equal groups without censoring, whose curves reach 0.5 halfway along the grid."""
@@ -146,6 +156,15 @@ class PrivateKaplanMeier(_Cells):
         rows = max(units / groups, 1)
         noise_sd = self.noise_sd(1.0, 1.0) * math.sqrt(0.5 * times) / rows
         return [Forecast("survival probability near the median", noise_sd, 0.5 / math.sqrt(rows))]
+
+    def _vectors(self, frame: Frame) -> Vectors:
+        """Censorings move to the nearest grid time, but only those that reached it are at risk then."""
+        cells, size = self._cells(frame), len(self._grid)
+        is_censored, points = (cells >= 0) & (cells // size % 2 == 1), cells % size
+        has_reached = frame.numbers[self._query.time] >= self._grid[points] / _ABOVE_ROUNDING_ERROR
+        sides = np.where(is_censored, self._size + cells // (2 * size) * size + points, -1)
+        values = np.where(is_censored, _CENSORED, 1.0), np.where(has_reached, _SIDE, -_SIDE) * is_censored
+        return np.column_stack([cells, sides]), np.column_stack(values)
 
     def _cells(self, frame: Frame) -> Indices:
         times, size = frame.numbers[self._query.time], len(self._grid)

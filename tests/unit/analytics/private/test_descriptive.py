@@ -225,7 +225,59 @@ def test_values_outside_the_range_are_clipped_with_a_warning():
     report = private_report(analysis, rows, random.standard_normal)
 
     assert report.json["variables"][0]["overall"]["mean"] == pytest.approx(rows["age"].clip(0, 100).mean(), abs=0.1)
-    assert any("values of age are above 100. That is the end of its range" in each for each in report.warnings)
+    assert any("values of age above 100" in each and "the end of its range" in each for each in report.warnings)
+
+
+def test_a_warning_names_the_variable_whose_tail_was_clipped():
+    random, named, false_alarms = np.random.default_rng(13), [], 0
+    columns = {"creatinine": numeric(0, 15), "age": numeric(0, 120)}
+    analysis = private_analysis(columns, Table1(variables=tuple(columns)), share=0.1)
+    rows = {"creatinine": random.normal(1, 0.2, 6000), "age": random.normal(58, 11, 6000)}
+    rows["creatinine"][:90] = random.uniform(3, 14, 90)
+
+    for _ in range(20):
+        report = private_report(analysis, rows, random.standard_normal)
+        warnings = " ".join(each for each in report.warnings if "describe the clipped values" in each)
+        false_alarms += "values of age" in warnings
+        if (report.json["variables"][0]["overall"]["sd"] or np.inf) < 0.7 * rows["creatinine"].std():
+            named.append("values of creatinine above" in warnings)
+            assert report.tables[0].rows[2][0].text.startswith("  SD, clipped to [")
+
+    assert len(named) >= 5
+    assert np.mean(named) >= 0.8
+    assert false_alarms <= 2
+
+
+def test_welchs_test_keeps_its_level_when_noise_swamps_the_sds():
+    random, tests, sds = np.random.default_rng(14), [], []
+    columns = {"marker": numeric(0, 30), "arm": categorical("a", "b")}
+    analysis = private_analysis(columns, Table1(variables=("marker",), by="arm", tests=True), epsilon=20)
+
+    for _ in range(200):
+        rows = {"marker": random.lognormal(0, 0.5, 800), "arm": random.random(800) < 0.25}
+        shown = private_report(analysis, rows, random.standard_normal).json
+        tests.append(shown["tests"][0]["p"])
+        sds.append(shown["variables"][0]["groups"][1]["sd"])
+
+    assert sds.count(None) > 50
+    assert 0.01 <= np.mean(np.array(tests) < 0.05) <= 0.08
+
+
+def test_numbers_at_risk_count_those_followed_to_each_grid_time(rows):
+    # Follow-up often ends exactly on the grid, and some events are at time 0.
+    months = np.where(rows["died"], rows["months"] * (rows["months"] > 1), np.ceil(rows["months"]))
+    analysis = private_analysis(COLUMNS, KM, epsilon=EPSILON_MAX, share=1)
+
+    report = private_report(analysis, rows | {"months": months}, np.zeros)
+
+    for arm, group in enumerate(report.json["groups"][:3]):
+        own = months[rows["arm"] == arm]
+        assert [step["at_risk"] for step in group["steps"]] == [(own >= time).sum() for time in range(0, 41, 4)]
+        assert list(report.figure.at_risk[arm]) == [(own >= time).sum() for time in report.figure.at_risk_times]
+    at_12, at_16, at_20 = ((months[rows["arm"] == 0] >= time).sum() for time in (12, 16, 20))
+    between = round((at_16 + at_20) / 2)
+    assert [row[2].text for row in report.tables[1].rows[:2]] == [str(at_12), f"about {between}"]
+    assert [(x["at_risk"], x["is_interpolated"]) for x in report.json["at"][:2]] == [(at_12, False), (between, True)]
 
 
 def test_a_grid_far_beyond_the_follow_up_adds_little_noise_to_early_times():

@@ -36,7 +36,8 @@ def report(result: Result, analysis: Analysis) -> Report:
     if test is None:
         warnings.append("There is no test: it needs two rows and two columns whose totals show through the noise.")
     else:
-        facts.insert(0, ("Chi-square", estimates.chi_square_text(test)))
+        facts.insert(0, ("Chi-square", f"{estimates.chi_square_text(test)}, no continuity correction"))
+        facts.append(estimates.P_VALUE_FACT)
         if test["df"] < (height - 1) * (width - 1):
             warnings.append("The test leaves out the rows and columns whose totals don't show through the noise.")
         if test["sparse"]:

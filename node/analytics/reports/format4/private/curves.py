@@ -31,25 +31,28 @@ class Noise:
     """The noise in a group's counts, once least squares has reconciled them with its noisy size."""
 
     sd: float
-    """Of a count before that."""
+    """Of a count of events before that."""
+    weight: float
+    """The variance of a count of censorings, relative to that of events."""
     pull: float
-    """The part of the difference between the size and the counts' sum that each count gets."""
+    """The part of the difference between the size and the counts' sum that each count of events gets."""
 
-    def of_sum(self, cells: Floats | int) -> Floats:
-        """The standard deviation in a sum of this many counts."""
-        return self.of_combination(cells, cells)
+    def of_times(self, times: Floats | int) -> Floats:
+        """The standard deviation in the sum of the events and censorings at this many times."""
+        return self.of_combination((1 + self.weight) * times, (1 + self.weight) * times)
 
-    def of_combination(self, total: Floats | int, squares: Floats | int) -> Floats:
-        """The same for a linear combination, given the sum of its coefficients and of their squares."""
+    def of_combination(self, total: Floats | float, squares: Floats | float) -> Floats:
+        """The same for a linear combination, given the weighted sums of its coefficients and of their squares."""
         return np.asarray(self.sd * np.sqrt(np.maximum(squares - self.pull * total * total, 0)))
 
 
 def reconcile(result: Result) -> tuple[Floats, Noise]:
     """The counts by group, event or censoring, and time."""
     counts = np.array(result["counts"], np.float64)
-    pull = 1 / (counts[0].size + (result["size_sd"] / result["noise_sd"]) ** 2)
+    weight = (result["censored_sd"] / result["noise_sd"]) ** 2
+    pull = 1 / ((1 + weight) * counts.shape[2] + (result["size_sd"] / result["noise_sd"]) ** 2)
     gaps = np.array([size - math.fsum(own.ravel()) for size, own in zip(result["sizes"], counts, strict=True)])
-    return counts + pull * gaps[:, None, None], Noise(result["noise_sd"], pull)
+    return counts + pull * gaps[:, None, None] * [[1], [weight]], Noise(result["noise_sd"], weight, pull)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +61,7 @@ class Curve:
 
     grid: tuple[float, ...]
     at_risk: tuple[float, ...]
+    """Those followed to each grid time. Events at exactly that time are left out, except at 0."""
     steps: tuple[Estimate, ...]
     grid_effects: tuple[float, ...]
     """For each step, about the most that the unknown order of events and censorings in the gaps could change it."""
@@ -87,10 +91,13 @@ class Curve:
         return median, None if low is None else self.grid[max(low - 1, 0)], None if high is None else self.grid[high]
 
 
-def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, noise: Noise) -> Curve:
-    """Without noise, the values and intervals are those of R's `survfit` for the rounded times."""
-    risk, cells = _at_risk(events + censored), np.arange(2 * len(grid), 0, -2, dtype=np.float64)
-    sds = noise.of_sum(cells)
+def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, reached: Floats, noise: Noise) -> Curve:
+    """Without noise, the values and intervals are those of R's `survfit` for the rounded times.
+
+    `reached` counts those of `censored` whose times were not rounded up.
+    """
+    risk, times = _at_risk(events + censored), np.arange(len(grid), 0, -1, dtype=np.float64)
+    sds = noise.of_times(times)
     # The first test keeps out empty groups. A strict one at later times would end mostly the curves that fall fast.
     end = _visible(risk, _LATER * sds) if is_visible(risk[0], sds[0]) else 0
     rows, deaths = risk[:end], events[:end]
@@ -98,8 +105,9 @@ def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, no
     survival, greenwood = np.cumprod(left / rows), np.cumsum(deaths / (rows * left))
     # By a count up to time k, log S(k) has the derivative greenwood, less 1 / left for an event. By a later count, it
     # has greenwood[k].
-    squares = np.cumsum((greenwood - 1 / left) ** 2 + greenwood**2) + (cells[:end] - 2) * greenwood**2
-    total = np.cumsum(2 * greenwood - 1 / left) + (cells[:end] - 2) * greenwood
+    later = (1 + noise.weight) * (times[:end] - 1)
+    squares = np.cumsum((greenwood - 1 / left) ** 2 + noise.weight * greenwood**2) + later * greenwood**2
+    total = np.cumsum((1 + noise.weight) * greenwood - 1 / left) + later * greenwood
     errors = survival * noise.of_combination(total, squares)
     end = next((at for at, each in enumerate(errors.tolist()) if stable(each) > PROBABILITY_NOISE_MAX), end)
     survival = survival[:end]
@@ -110,15 +118,16 @@ def estimate_curve(grid: tuple[float, ...], events: Floats, censored: Floats, no
     # Those censored at the grid's end include all later ones, which are in no gap.
     inner = np.append(0.0, censored[:-1])[:end]
     effects = monotone * np.maximum(np.cumsum(deaths[:end] * inner / (2 * rows[:end] ** 2)), 0)
-    return Curve(grid, tuple(risk.tolist()), steps, tuple(effects.tolist()))
+    followed = np.append(risk[0], (risk - events - censored + reached)[1:])
+    return Curve(grid, tuple(followed.tolist()), steps, tuple(effects.tolist()))
 
 
 def log_rank(events: Floats, censored: Floats, noise: Noise) -> Result | None:
     """The test for one row of counts per group. It leaves out groups and late times that may have nobody at risk."""
     risk, size = _at_risk(events + censored), events.shape[1]
-    kept = [is_visible(rows, float(noise.of_sum(2 * size))) for rows in risk[:, 0]]
+    kept = [is_visible(rows, float(noise.of_times(size))) for rows in risk[:, 0]]
     events, risk, groups = events[kept], risk[kept], sum(kept)
-    end = _visible(risk.sum(axis=0), math.sqrt(groups) * noise.of_sum(np.arange(2 * size, 0, -2, dtype=np.float64)))
+    end = _visible(risk.sum(axis=0), math.sqrt(groups) * noise.of_times(np.arange(size, 0, -1, dtype=np.float64)))
     if groups < 2 or not end:
         return None
     events, rows = events[:, :end], risk[:, :end].sum(axis=0)
@@ -129,9 +138,9 @@ def log_rank(events: Floats, censored: Floats, noise: Noise) -> Result | None:
     # The derivatives of each group's excess by each group's counts at each time.
     own = np.eye(groups)[:, :, None] - shares[:, None, :]
     through_risk = -np.cumsum(own * (deaths / rows), axis=2)
-    slopes = np.hstack([own + through_risk, through_risk]).reshape(groups, -1)
-    last, later = through_risk[:, :, -1], 2 * (size - end)
-    totals = (own + 2 * through_risk).sum(axis=2) + later * last
+    slopes = np.hstack([own + through_risk, math.sqrt(noise.weight) * through_risk]).reshape(groups, -1)
+    last, later = through_risk[:, :, -1], (1 + noise.weight) * (size - end)
+    totals = (own + (1 + noise.weight) * through_risk).sum(axis=2) + later * last
     added = noise.sd**2 * (slopes @ slopes.T + later * last @ last.T - noise.pull * totals @ totals.T)
     values, vectors = np.linalg.eigh(sampling)
     values, vectors = np.linalg.eigh((vectors * np.maximum(values, 0)) @ vectors.T + added)

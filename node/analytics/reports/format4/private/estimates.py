@@ -19,6 +19,10 @@ TOO_NOISY_NOTE: Final = (
     "Where it says too noisy, noise swamps the estimate, or its group has few rows or none. Use a larger --spend, or "
     "fewer variables or groups."
 )
+P_VALUE_FACT: Final = (
+    "P-values",
+    "valid, but not those of an exact study: even a noise share of 5% can turn 0.10 into 0.03 or 0.34",
+)
 INTERVAL_HEADER: Final = ("95% CI low", "95% CI high", NOISE_HEADING)
 SIGNAL_MIN: Final = 4
 """A denominator must be this many standard deviations of its noise above zero."""

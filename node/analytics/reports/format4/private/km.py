@@ -4,6 +4,8 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 
+import numpy as np
+
 from node.analytics.reports.format1.km import NOT_REACHED, _ticks
 from node.analytics.reports.format1.numbers import count_cell, fixed, number, plain, stable, text_cell
 from node.analytics.reports.format1.remedies import listed
@@ -22,13 +24,13 @@ def report(result: Result, analysis: Analysis) -> Report:
     assert isinstance(query, Descriptive)
     (counts, noise), heading = reconcile(result), query.by or "group"
     curves = {
-        name or "all": estimate_curve(grid, own[0], own[1], noise)
-        for name, own in zip(result["groups"], counts, strict=True)
+        name or "all": estimate_curve(grid, own[0], own[1], np.array(reached), noise)
+        for name, own, reached in zip(result["groups"], counts, result["reached"], strict=True)
     }
     end = grid[max(1, *(len(curve.steps) - 1 for curve in curves.values()))]
-    ticks = _ticks(end)
-    # Grid times have narrower intervals than those between them.
-    times = query.at or tuple(dict.fromkeys(grid[bisect_left(grid, time)] for time in ticks[1:]))
+    # Between the grid's times, intervals are wider and the numbers at risk are unknown.
+    ticks = tuple(dict.fromkeys(grid[bisect_left(grid, time)] for time in _ticks(end)))
+    times = query.at or ticks[1:]
     test = log_rank(counts[:, 0], counts[:, 1], noise) if query.by else None
     tables = (
         _median_table(heading, curves, counts[:, 0], noise),
@@ -38,9 +40,11 @@ def report(result: Result, analysis: Analysis) -> Report:
     shares = [curve.at(time).noise_share for curve in curves.values() for time in times]
     facts = (
         ("Event", f"{query.event} = {result['event_level']}; other rows are censored"),
-        *([("Log-rank test", f"chi-square {estimates.chi_square_text(test)}")] if test else []),
+        *([("Log-rank test", f"chi-square {estimates.chi_square_text(test)}, for the rounded times")] if test else []),
         *estimates.count_facts(analysis),
+        ("At risk", "still followed at that time, less any events exactly then. About marks an interpolated number"),
         noise_fact(shares),
+        *([estimates.P_VALUE_FACT] if test else []),
         ("Resolution", _resolution(grid, curves)),
         ("Figure", "Dots are at the grid's times, in their pointwise 95% confidence band"),
     )
@@ -64,11 +68,17 @@ def report(result: Result, analysis: Analysis) -> Report:
 
 def _at_risk(curve: Curve, time: float) -> int | None:
     at = bisect_left(curve.grid, time)
-    return whole(curve.at_risk[at]) if at < len(curve.steps) else None
+    return whole(float(np.interp(time, curve.grid, curve.at_risk))) if at < len(curve.steps) else None
+
+
+def _at_risk_cell(curve: Curve, time: float) -> Cell:
+    count = _at_risk(curve, time)
+    return count_cell(count) if count is None or time in curve.grid else Cell(count, f"about {count:,}")
 
 
 def _step_json(curve: Curve, time: float) -> Result:
-    return {"time": time, "at_risk": _at_risk(curve, time), **curve.at(time).json("survival")}
+    fields = {"time": time, "is_interpolated": time not in curve.grid, "at_risk": _at_risk(curve, time)}
+    return fields | curve.at(time).json("survival")
 
 
 def _group_json(level: str | None, curve: Curve, counts: estimates.Floats) -> Result:
@@ -92,13 +102,14 @@ def _median_table(heading: str, curves: Mapping[str, Curve], events: estimates.F
     rows = tuple(
         (
             text_cell(label),
-            noisy_count_cell(curve.at_risk[0], float(noise.of_sum(2 * len(own)))),
-            noisy_count_cell(math.fsum(own), float(noise.of_sum(len(own)))),
+            noisy_count_cell(curve.at_risk[0], float(noise.of_times(len(own)))),
+            noisy_count_cell(math.fsum(own), float(noise.of_combination(len(own), len(own)))),
             *(cell(curve, time) for time in curve.medians()),
         )
         for (label, curve), own in zip(curves.items(), events, strict=True)
     )
-    return Table("Median survival", (heading, "n", "events", "median", "95% CI low", "95% CI high"), rows)
+    end = plain(next(iter(curves.values())).grid[-1])
+    return Table("Median survival", (heading, "n", f"events by {end}", "median", "95% CI low", "95% CI high"), rows)
 
 
 def _step_table(title: str, heading: str, curves: Mapping[str, Curve], times: tuple[float, ...] | None) -> Table:
@@ -108,7 +119,7 @@ def _step_table(title: str, heading: str, curves: Mapping[str, Curve], times: tu
         for time in curve.grid[: len(curve.steps)] if times is None else times:
             value, *others = curve.at(time).cells(3)
             value = Cell(None, "after the grid") if time > curve.grid[-1] else value
-            rows.append((text_cell(label), Cell(time, plain(time)), count_cell(_at_risk(curve, time)), value, *others))
+            rows.append((text_cell(label), Cell(time, plain(time)), _at_risk_cell(curve, time), value, *others))
     header = (heading, "time", "at risk (noisy)", "survival", *estimates.INTERVAL_HEADER)
     return Table(title, header, tuple(rows), is_data=times is None)
 

@@ -15,6 +15,8 @@ from node.analytics.reports.format4.private.noise import Z_95
 QUANTILES: Final = {"median": 0.5, "q1": 0.25, "q3": 0.75}
 CLIPPED_FROM: Final = 3.5
 """A count of clipped values is taken as real from this many standard deviations of its noise."""
+EXPECTED_CLIPPED_FROM: Final = 2.5
+"""The same for a warning about a limit inside the range, which is chosen so that some values may lie beyond it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +56,12 @@ class Part:
 
 def clipped_counts(variable: Result) -> list[float]:
     """The values below and above the window, or 0 where noise explains the count."""
-    return [each if stable(each / variable["clipped_sd"]) > CLIPPED_FROM else 0.0 for each in variable["clipped"]]
+    ends = (variable["edges"][0], variable["edges"][-1])
+    floors = [CLIPPED_FROM if limit in ends else EXPECTED_CLIPPED_FROM for limit in variable["window"]]
+    return [
+        count if stable(count / variable["clipped_sd"]) > floor else 0.0
+        for count, floor in zip(variable["clipped"], floors, strict=True)
+    ]
 
 
 def moments(part: Part) -> tuple[Estimate, Estimate]:
@@ -134,13 +141,12 @@ def _clipping_biases(variable: Result, rows: float) -> Iterator[float]:
     """
     total = max(math.fsum(counts[0] for counts in variable["counts"]), rows)
     limits = (variable["edges"][0], variable["edges"][-1])
-    for count, real, end, limit in zip(
-        variable["clipped"], clipped_counts(variable), variable["window"], limits, strict=True
-    ):
+    for count, end, limit in zip(variable["clipped"], variable["window"], limits, strict=True):
+        is_real = stable(count / variable["clipped_sd"]) > CLIPPED_FROM
         likely = (
             max(count - variable["clipped_sd"] / 2, 0) / total * min(abs(end - variable["centre"]), abs(limit - end))
         )
-        yield min(real / rows, 1) * abs(limit - end) if real else likely
+        yield min(count / rows, 1) * abs(limit - end) if is_real else likely
 
 
 def _inverse_df(rows: float, se: float, noise_se: float) -> float:

@@ -136,7 +136,11 @@ def _rows(variable: _Variable, analysis: Analysis) -> Iterator[Row]:
         means = statistics["mean"]
         digits = min((decimals_for(4 * each.std_error) for each in means[:1] if each.std_error), default=2)
         yield row(f"{label}, mean (95% CI)", [_interval_cell(each, digits) for each in means], means, (smd, p))
-        for key, heading in _HEADINGS.items():
+        sums = variable.parts[0].variable
+        # Too few clipped values to show through the noise can still halve an SD.
+        may_be_clipped = any(clipped_counts(sums)) or sums["window"] != [sums["edges"][0], sums["edges"][-1]]
+        clipped = {"sd": f"SD, clipped to {_window_text(sums)}"} if may_be_clipped else {}
+        for key, heading in (_HEADINGS | clipped).items():
             yield row(f"  {heading}", [_interval_cell(each, digits) for each in statistics[key]], statistics[key])
     else:
         yield row(f"{label}, % (95% CI)", [BLANK] * len(variable.parts), (), (smd, p))
@@ -192,12 +196,17 @@ def _facts(variables: Sequence[_Variable], table: Table, analysis: Analysis) -> 
     if numeric := [variable.parts[0].variable for variable in variables if variable.is_numeric]:
         windows = "; ".join(f"{each['name']} to {_window_text(each)}" for each in numeric)
         hidden = whole(math.ceil(stable(4 * numeric[0]["clipped_sd"])))
-        yield "Clipping", f"{windows}. Up to about {hidden:,} values beyond a limit could go unnoticed, and bias a mean"
+        effect = "which can bias a mean and make an SD far too small"
+        yield "Clipping", f"{windows}. Up to about {hidden:,} values beyond a limit could go unnoticed, {effect}"
         yield "Quantiles", "from a noisy histogram, with intervals widened to its bins. An SD's interval has only noise"
+    if any(sd.value is None for each in variables if each.is_numeric for sd in each.statistics["sd"]):
+        yield "Noisy SDs", "where an SD is too noisy, the mean's interval allows for that, but its noise share doesn't"
     if "SMD" in table.header:
         yield "SMD definition", "standardized mean difference, averaged over pairs of groups"
     if table.header[-1] == "p":
-        yield "Tests", "Welch's for means and chi-square for counts, over the groups that show through the noise"
+        tests = "Welch's for means and chi-square without continuity correction for counts"
+        yield "Tests", f"{tests}, over the groups that show through the noise"
+        yield estimates.P_VALUE_FACT
 
 
 def _window_text(variable: Result) -> str:
@@ -214,13 +223,16 @@ def _warnings(variables: Sequence[_Variable], table: Table) -> Iterator[str]:
         sides = zip(("below", "above"), clipped_counts(variable), variable["window"], limits, strict=True)
         for side, count, edge, limit in sides:
             if count:
-                effect = (
-                    "That is the end of its range, so the mean is of the clipped values. To widen the range, run "
-                    "`lepton study amend --range`."
+                remedy = (
+                    "That is the end of its range. To widen it, run `lepton study amend --range`."
                     if edge == limit
-                    else "The means' intervals allow for it, but SDs and tests don't. A larger --spend clips less."
+                    else "Describe it by its median, or use a larger --spend, which clips less."
                 )
-                yield f"About {whole(count):,} values of {variable['name']} are {side} {number(edge)}. {effect}"
+                values = f"{noisy_count_cell(count, variable['clipped_sd']).text} values of {variable['name']}"
+                yield (
+                    f"A noisy count finds {values} {side} {number(edge)}, which were clipped to it. Its means, SDs "
+                    f"and comparisons describe the clipped values, and its true SD may be much larger. {remedy}"
+                )
     if table.header[-1] == "p" and (
         names := [each.name for each in variables if each.test and each.test.get("sparse")]
     ):
