@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,6 +17,9 @@ from node.analytics.spec.expressions.values import Value
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan, column_value
 from node.analytics.sums.frame import MISSING_CODE, Frame
 
+_PADDING_ROWS: Final = 64
+"""NumPy has other code for an array's last entries, and for a single one. No row of a private study may get there."""
+
 
 def with_derived(plan: Plan, frame: Frame, omit: Collection[str] = ()) -> Frame:
     """Add the derived columns that the frame lacks.
@@ -23,17 +27,17 @@ def with_derived(plan: Plan, frame: Frame, omit: Collection[str] = ()) -> Frame:
     One that reads an omitted column is missing in every row: `is.na(x)` must not describe a column that nobody read.
     """
     numbers, codes, omitted = dict(frame.numbers), dict(frame.codes), with_dependents(plan, omit)
+    padding = _PADDING_ROWS if plan.disclosure == "private" else 0
 
     def read(name: str) -> Value:
         data = numbers[name] if name in numbers else np.where(codes[name] < 0, np.nan, codes[name])
-        return column_value(plan.columns[name], data)
+        return column_value(plan.columns[name], np.pad(data, (0, padding)) if padding else data)
 
     for name, column in plan.columns.items():
         if not column.expression or name in numbers or name in codes:
             continue
         value = Evaluator(read).value(parse_expression(column.expression))
-        if name in omitted:
-            value = replace(value, data=np.full(frame.rows, np.nan))
+        value = replace(value, data=np.full(frame.rows, np.nan) if name in omitted else value.data[: frame.rows])
         if isinstance(column, CategoricalColumn):
             indices = value.as_text().translated([column.levels.index(level) for level in value.categories])
             codes[name] = np.nan_to_num(indices, nan=MISSING_CODE).astype(np.int16)

@@ -200,8 +200,9 @@ class Evaluator:
         if not values or set(node.keywords) - {"", "na.rm"} or any(value.kind == "text" for value in values):
             raise AnalyticsError(f"{node} needs numbers or dates, as in {node.name}(a, b, na.rm = TRUE).")
         like, data = _unified(values, node)
-        keeping, skipping = (np.minimum, np.fmin) if node.name == "pmin" else (np.maximum, np.fmax)
-        extreme = reduce(skipping if self._scalar(dict(pairs).get("na.rm")) else keeping, data)
+        beats, skips_na = np.less if node.name == "pmin" else np.greater, self._scalar(dict(pairs).get("na.rm"))
+        # Whether `np.fmin` prefers 0 or -0 depends on the row's position.
+        extreme = reduce(lambda a, b: np.where(beats(a, b) | np.isnan(b if skips_na else a), a, b), data)
         return replace(like, kind="date" if like.kind == "date" else "number", data=np.asarray(extreme))
 
     def _cut(self, node: Node) -> Value:

@@ -2,10 +2,12 @@
 
 import random
 from contextlib import suppress
+from functools import partial
 
 import numpy as np
 import pytest
 
+from node.analytics.data.deriving import with_derived
 from node.analytics.data.private_rows import select_private
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.computation import PrivateComputation
@@ -142,6 +144,21 @@ def check_expression(node, frame):
         assert {*data[~np.isnan(data)]} <= {*(value.codes or range(len(value.levels)))}, str(node)
     alone = [evaluated(node, frame.take(slice(row, row + 1))).data.item() for row in range(ROWS)]
     np.testing.assert_array_equal(data, alone, str(node))
+    check_positions(lambda rows: np.broadcast_to(evaluated(node, rows).data, rows.rows), frame, node)
+
+
+def bits(values):
+    """Unlike the values, these tell 0 from -0. No expression or sum can tell one NaN from another."""
+    return np.where(np.isnan(values), np.nan, values).view(np.int64)
+
+
+def check_positions(compute, frame, label, sizes=(7, 70)):
+    """Each row has the same bits in the body of a vectorized loop, and in its tail."""
+    expected = bits(compute(frame))
+    for size in sizes:
+        for start in range(0, frame.rows, min(size, 4)):
+            rows = np.arange(start, start + size) % frame.rows
+            np.testing.assert_array_equal(bits(compute(frame.take(rows))), expected[rows], str(label))
 
 
 def check_model(analysis, frame):
@@ -160,8 +177,8 @@ def check_model(analysis, frame):
         state = computation.advance(state, 2 * computation.contribute(state, together))
 
 
-def model(formula, where=()):
-    query = glm_query(formula, PLAN).model_copy(update={"cost": PLAN.limit, "where": where})
+def model(formula, where=(), family="gaussian"):
+    query = glm_query(formula, PLAN, family=family).model_copy(update={"cost": PLAN.limit, "where": where})
     private_procedure_for(analysis := Analysis(PLAN, query, SITES, version=2))
     return analysis
 
@@ -194,6 +211,50 @@ def test_a_model_sums_what_each_row_gives_alone(seed):
 
     for analysis in valid(random_model, 3):
         check_model(analysis, extreme_rows(rng))
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        *(f"{name}(x, z, na.rm = {skips})" for name in ("pmin", "pmax") for skips in ("TRUE", "FALSE")),
+        *(f"x {sign} z" for sign in ("+", "-", "*", "/", "^", "%%", "%/%")),
+        *(f"{name}(x * z)" for name in ("log", "log2", "log10", "log1p", "exp", "sqrt", "floor", "ceiling", "round")),
+        *("(x / 0)^z", "x^0.5", "x^-1", "2^x"),
+    ],
+)
+def test_a_derived_value_does_not_depend_on_its_position(form):
+    numbers = (0.0, -0.0, 1, -1, 0.5, 2, 0.3, 7.1, 1e308, 5e-324, np.nan)
+    x, z = (each.ravel() for each in np.meshgrid(numbers, numbers))
+    # A column has no -0, but its inverse shows the sign.
+    derived = {"v": {"expression": form, "range": (0, 1)}, "w": {"expression": f"1 / ({form})", "range": (0, 1)}}
+    columns = {"x": COLUMNS["x"], "z": COLUMNS["z"], **derived}
+    plan = parse_with_derived({"disclosure": "private", "epsilon": 1, "columns": columns, "cohorts": {"all": {}}})
+
+    def compute(rows):
+        return np.column_stack([with_derived(plan, rows).numbers[name] for name in derived])
+
+    check_positions(compute, Frame(x.size, {"x": x, "z": z}, {}), form, sizes=(1, 7, 70))
+
+
+@pytest.mark.parametrize(("outcome", "family"), [("y", "gaussian"), ("b", "binomial")])
+def test_the_contributions_to_a_model_do_not_depend_on_positions(outcome, family):
+    analysis = model(f"{outcome} ~ x * t + log(z) + I(x^3) + ns(z, knots = 1, Boundary.knots = c(0, 5))", (), family)
+    rng, size = np.random.default_rng(0), 13
+    numbers = {"y": rng.random(size), "x": rng.normal(0, 3, size), "z": rng.lognormal(0, 2, size)}
+    table = Frame(size, numbers, {name: rng.integers(2, size=size, dtype=np.int16) for name in "bt"})
+    frame = select_private(PLAN, analysis.query, table, 0, SITES[0])
+    computation = PrivateComputation(private_procedure_for(analysis), np.zeros)
+
+    def vectors(contributions, rows):
+        own = contributions(rows)
+        parts = np.broadcast_arrays(*own) if isinstance(own, tuple) else [own]
+        return np.hstack([np.reshape(part, (rows.rows, -1)) for part in parts]).astype(np.float64)
+
+    state = computation.initial()
+    while computation.outcome(state) is None:
+        for each in computation.pending(state):
+            check_positions(partial(vectors, each.sum.contributions), frame, family, sizes=(1, 7, 70))
+        state = computation.advance(state, 200 * computation.contribute(state, frame).astype(np.int64))
 
 
 def test_a_power_of_na_is_a_number():
