@@ -18,6 +18,7 @@ from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles, withdrawal_of
 from node.base.codec import encode
 from node.base.output_links import require_no_output_link
+from node.base.read_hints import DOUBTFUL
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
 from node.operator import AWAITS_SECOND, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
@@ -61,7 +62,10 @@ class Question:
 
 
 def always_confirm(question: Question) -> None:
-    """The default `confirm` callback, which accepts everything."""
+    """The default `confirm` callback, which accepts everything. It issues a Python warning for doubtful cells."""
+    for note in question.notes:
+        if note.startswith(DOUBTFUL):
+            warn(note)
 
 
 def no_progress(done: int, total: int) -> None:

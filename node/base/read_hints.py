@@ -7,6 +7,8 @@ LEGACY_MATCHING = "matching=0.4"
 """Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
+DOUBTFUL = "WARNING: doubtful cells: "
+"""Starts a note that suggests a hint or a correction, where another kind of study than a private one would stop."""
 
 
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:

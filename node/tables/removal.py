@@ -16,7 +16,8 @@ import pyarrow.compute as pc
 from pyarrow import parquet
 
 from node.tables.errors import TableError
-from node.tables.matcher import cell_texts, without_point_zero
+from node.tables.matcher import cell_texts
+from node.tables.persons import canonical_id
 from node.tables.raw import Batch, Numbers
 from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_raw, open_rows
@@ -72,13 +73,16 @@ def has_same_rows(first: TableSource, second: TableSource, read_as: ReadAs) -> b
 
 
 def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> dict[str, int]:
-    """For each column, how many of its distinct values only the removed rows have. Raises `TableError`."""
+    """For each column, how many distinct ids only the removed rows have in it. Raises `TableError`."""
     names = column_names(source, read_as)
     rows = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), read_as=replace(read_as, codes=True))
 
     def values(cells: Any) -> set[str]:
-        is_flat = not pa.types.is_nested(cells.type)
-        return {without_point_zero(text) for text in cell_texts(pc.unique(plain(cells))) if text} if is_flat else set()
+        ids = set()
+        for text in () if pa.types.is_nested(cells.type) else cell_texts(pc.unique(plain(cells))):
+            with suppress(ValueError):
+                ids.add(canonical_id(text, 0))
+        return ids
 
     vanishing: dict[str, set[str]] = {name: set() for name in rows.names}
     for cells in _selected(rows.batches, removed):

@@ -4,15 +4,18 @@ import asyncio
 import html
 import shutil
 
+import polars as pl
+import pyreadstat
 import pytest
 from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Count, Crosstab
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.recipe import encode_recipe
-from node.api import InvalidArgument
+from node.api import DaemonRefused, InvalidArgument
 from node.api.study_text import PRIVATE_LIMITS, RISKS
 from node.base.ports import LinkError
+from node.base.read_hints import DOUBTFUL
 from node.cli.main import lepton
 from node.documents.auditfile import readable_audit
 from node.engine.training.egress import EgressPolicy
@@ -278,3 +281,58 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
         assert "90% of ε = 4 left" in await run("study", "list")
         assert f"count in study {study[:8]}" in await run("privacy", "show")
         assert 'href="/queries/' in (await browser.open("/data"))[2]
+
+
+async def test_a_version_that_an_exclusion_rewrote_is_refused_until_it_is_exported_again(tmp_path):
+    rows = pl.read_csv(table_of("m1").encode())
+    pyreadstat.write_dta(rows, tmp_path / "rows.dta")
+    rows.filter(pl.col("id") != "m1-0").write_csv(tmp_path / "fresh.csv")
+    async with study_cluster(1) as net, owner(net.cluster["m1"]) as m1:
+        await m1.data.add(tmp_path / "rows.dta", "registry", label="a", purpose="research")
+        await m1.privacy.set_budget("registry", epsilon=8)
+        paused = (await net.propose(PLAN, HONEST)).hex()
+        await approve(net, "m1")
+        await m1.data.exclude("registry", column="id", ids=["m1-0"])
+
+        with pytest.raises(DaemonRefused, match="Export the table as CSV"):
+            await m1.studies.approve(paused)
+        await net.propose(PLAN, HONEST, name="another")
+        with pytest.raises(OperatorRefusal, match="Export the table as CSV"):
+            await approve(net, "m1")
+
+        await m1.data.add(tmp_path / "fresh.csv", "registry", label="a", purpose="research")
+        await m1.studies.approve(paused)
+        study = await m1.studies.get(paused)
+        assert (bool(study.get("paused")), study["privacy"]["units"]) == (False, ROWS)
+
+
+async def test_doubtful_cells_warn_before_an_approval_and_do_not_stop_it(tmp_path):
+    plan = PLAN | {"columns": COLUMNS | {"sex": {"kind": "categorical", "levels": ("F", "X")}}}
+    async with study_cluster(1) as net, dashboard(net.cluster) as (m1, _, browser), owner(m1) as python:
+        await add_budgets(net, tmp_path)
+        study = (await net.propose(plan, HONEST)).hex()
+
+        # Warnings are errors here, so this one also shows that it comes before the approval.
+        with pytest.raises(UserWarning, match=r"doubtful cells: sex: .* --missing sex=M"):
+            await python.studies.approve(study, data_set="registry")
+        words = ["--dir", str(m1.folder.root), "study", "approve", study, "--dataset", "registry"]
+        unconfirmed = await asyncio.to_thread(CliRunner().invoke, lepton, words)
+        prompt = await confirmed(browser, "studies.approve", {"study": study, "data_set": "m1/registry"})
+
+        assert "doubtful cells: sex" in " ".join(unconfirmed.output.split())
+        assert f'<li class="warn">{DOUBTFUL}sex' in prompt
+        assert net.read("m1", "study", study=study)["state"] == "active"
+
+
+async def test_no_rows_are_read_while_a_query_can_be_refunded(tmp_path):
+    async with study_cluster(1) as net:
+        await start(net, tmp_path)
+        loads = []
+
+        async def load(study):
+            loads.append(study)
+
+        net.calls("m1").data.load = load
+        await net.run(COUNT)
+
+        assert not loads

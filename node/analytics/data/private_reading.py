@@ -33,6 +33,7 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.base.read_hints import DOUBTFUL
 from node.tables import MISSING_MARKERS, Rows, TableSource, as_text, find_missing_codes, plain
 from node.tables.checkboxes import ticks
 from node.tables.matcher import NO_CODE, Matcher, cell_texts, find_codes
@@ -41,9 +42,6 @@ from node.tables.persons import EXACT_ID_MAX, canonical_id
 from node.tables.read_as import ReadAs
 from node.tables.typed import typed, widened
 
-STOPPING_ROWS_MIN: Final = 10
-STOPPING_SHARE_MIN: Final = 0.01
-"""A doubt about this many of a column's values stops the approval. About fewer, it is a warning."""
 _TEXTS_MAX: Final = 1_000
 _SHOWN_CHARACTERS_MAX: Final = 40
 _DAY_OR_MONTH_FIRST: Final = "^[0-9]{1,2}[/-][0-9]{1,2}[/-][0-9]{4}"
@@ -197,10 +195,8 @@ class _Levels(_Reader):
         )
 
 
-def read_private(
-    source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs
-) -> tuple[SiteRows, tuple[str, ...]]:
-    """The plan's columns, and the problems that prevent a new approval. Those never stop a query.
+def read_private(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> SiteRows:
+    """The plan's columns. Doubtful cells only cause warnings, because a proposer could aim a stop at one row.
 
     Raises `TableError` and `AnalyticsError` for the file's structure, but not for a value.
     """
@@ -217,15 +213,10 @@ def read_private(
         codes[codes == UNDECLARED_CODE] = MISSING_CODE
     frame = without_infinities(frame, [name for name in plan.columns if name not in stored])
 
-    notes, problems = [*rows.notes, *_notes(plan, frame, readers, choices)], []
-    for name, reader in readers.items():
-        values = int(frame.present(name).sum()) + reader.unfit_rows
-        for affected, text in _doubts(reader, frame, choices, read_as, rows):
-            if affected >= max(STOPPING_ROWS_MIN, STOPPING_SHARE_MIN * values):
-                problems.append(text)
-            else:
-                notes.append(f"WARNING: {text}")
-    return SiteRows(frame, kept, tuple(notes)), tuple(problems)
+    doubts = [doubt for reader in readers.values() for doubt in _doubts(reader, frame, choices, read_as, rows)]
+    # The largest come first, because a long list of notes is cut off.
+    warnings = [DOUBTFUL + text for _, text in sorted(doubts, key=lambda doubt: -doubt[0])]
+    return SiteRows(frame, kept, (*warnings, *rows.notes, *_notes(plan, frame, readers, choices)))
 
 
 def _reader(name: str, plan: Plan, choices: Choices, read_as: ReadAs, rows: Rows) -> _Reader:

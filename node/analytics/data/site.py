@@ -109,8 +109,8 @@ def open_site(
 ) -> Site:
     """Read and check a site's table. Raises `TableError` and `AnalyticsError`."""
     if plan.disclosure == "private":
-        table, problems = read_private(source, plan, choices, read_as)
-        return Site(plan, table.frame, choices, from_mask(table.kept), {}, {}, (), table.notes, problems)
+        table = read_private(source, plan, choices, read_as)
+        return Site(plan, table.frame, choices, from_mask(table.kept), {}, {}, (), table.notes)
     return check_site(read_rows(source, plan, choices, read_as), plan, choices, history, owners=owners)
 
 

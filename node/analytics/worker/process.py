@@ -118,7 +118,7 @@ def _private_review(site: Site, request: Load) -> Loaded:
         read_as = replace(parse_read_as(table.read_as), is_cellwise=True)
         notes += unit_notes(find_person_column(file_source(Path(table.path)), read_as))
     units = unit_count(site.plan, site.frame)
-    return Loaded(rows=units, incomplete=(), vetoes={}, notes=notes, problems=site.problems)
+    return Loaded(rows=units, incomplete=(), vetoes={}, notes=notes, problems=())
 
 
 def _compare(request: Compare, encoded_plan: bytes) -> Reply:

@@ -23,7 +23,7 @@ from node.app.folder.commitments import (
     read_record,
 )
 from node.app.folder.data_links import is_output, relative_name
-from node.app.folder.exclusions import require_no_retired_copy, zeroed_hints
+from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, zeroed_hints
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
@@ -204,6 +204,23 @@ class ApprovedRows:
             budgeted = {data for data in budgeted if privacy.unit_of(self._state, data) not in units}
         if budgeted:
             await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
+
+    async def require_not_rewritten(self, chosen: SelectedDataSet) -> None:
+        """Raise `LearnerError` if a private study cannot use this version. Raises `OSError`."""
+
+        def check() -> None:
+            records, name = (vault := self._vault()).records_of(chosen.data)
+            if records is vault.records and is_rewritten(vault, records.version(name, chosen.number)):
+                raise LearnerError(
+                    f"an exclusion rewrote version {chosen.number} of {name} as Parquet, so one row may decide how the "
+                    "others are read, which a private study cannot allow. Export the table as CSV without the excluded "
+                    f"persons, add it with lepton data add as a version of {name}, and approve again"
+                )
+
+        try:
+            await asyncio.to_thread(check)
+        except VaultError as error:
+            raise LearnerError(str(error)) from error
 
     async def excluded(self, data: str, path: Path, unit: str | None) -> int:
         """How many rows, or persons with a unit, were excluded from this version of a data set. Raises `OSError`."""

@@ -72,6 +72,12 @@ def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None) -> tuple
     return (f"{ZEROED}{origin.rows},{max((values[name] for name in names), default=0)}",)
 
 
+def is_rewritten(vault: Vault, version: Version) -> bool:
+    """Whether an exclusion wrote this version as Parquet. Its types and labels may then depend on all its rows."""
+    filtered = vault.exclusions.read(version.name).filtered if version.kind == "parquet" else ()
+    return bool(filtered) and sha256_of(vault, version) in {entry.table for entry in filtered}
+
+
 def _approved_files(approvals: Path) -> Iterator[FileCommitment]:
     for path in approvals.glob("*.json"):
         # The others are data sets, or damaged.

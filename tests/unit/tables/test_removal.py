@@ -4,6 +4,7 @@ import datetime
 import io
 from decimal import Decimal
 
+import numpy as np
 import polars as pl
 import pyarrow as pa
 import pyreadstat
@@ -305,3 +306,9 @@ def test_tables_have_the_same_rows_despite_padding(tmp_path):
     assert not any(has_same_rows(text(f"id,x\n{rows}"), copy, hints) for rows in ("01,a\n", "1,a\n3,c\n"))
     assert has_same_rows(without(labelled(tmp_path, ["Ann", "Bob", "Cy"]), ["Bob"]), named, hints)
     assert not has_same_rows(labelled(tmp_path, ["Ann", "Cy"]), named, hints)
+
+
+def test_two_spellings_of_an_id_are_one_vanishing_value():
+    source = store("csv", [b"id,v\n1e+05,1\n100000,2\nNA,2\n7,1\n"])
+
+    assert vanishing_values(source, np.array([1, 2, 3]), parse_read_as([])) == {"id": 1, "v": 1}

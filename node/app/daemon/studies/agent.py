@@ -130,7 +130,8 @@ class QueryAgent(Capability):
                 why = why_invalid(self._state, study, query, now_ms)
             elif (why := await self.why_refused(study, query)) is None:
                 await self._submit(training.CONTRACT, *await self.approval(query))
-                if study.id not in self._loading and query.name != "validate":
+                # A private query is still refundable, so it must not yet cause any work on the rows.
+                if study.id not in self._loading and query.name != "validate" and study.privacy is None:
                     self._loading[study.id] = group.create_task(self._load(study))
             if why is not None:
                 await self._refuse(query, why)

@@ -339,6 +339,8 @@ class StudyApprovals:
             return review | {"problems": [why]}, stored
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
+        if study.privacy is not None and isinstance(chosen.selection, SelectedDataSet):
+            await self._rows.require_not_rewritten(chosen.selection)
         try:
             loaded, history = await self._data.review(study, path, stored, chosen.used)
         except AnalyticsError as error:
@@ -354,7 +356,7 @@ class StudyApprovals:
                 *budget_notes(self._state, study, chosen.name),
                 *self._change_notes(study),
             )
-            return review | {"rows": units, "notes": list(notes), "problems": list(loaded.problems)}, replace(
+            return review | {"rows": units, "notes": list(notes)}, replace(
                 stored, notes=(*chosen.notes, *loaded.notes, *warnings)
             )
         problems, warnings = await self._check_versions(study, chosen, path, stored)

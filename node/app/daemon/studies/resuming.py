@@ -15,7 +15,7 @@ from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import EXPOSURE
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, read_selection
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.exclusions import sha256_of
+from node.app.folder.exclusions import is_rewritten, sha256_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import StudyChoices, StudyRecords
@@ -58,6 +58,8 @@ class Resumptions:
         self._require_possible(study, options, name)
         before = await asyncio.to_thread(self.data.choices, study)
         selection, sha256, notes = await asyncio.to_thread(self._successor, study, approval.data, name, before)
+        if study.privacy is not None:
+            await self.rows.require_not_rewritten(selection)
         choices = replace(before, sha256=sha256)
         await self.data.evict(study.id)
         try:
@@ -132,6 +134,8 @@ class Resumptions:
         exact: Version | None = (
             None if successor is None or successor.root is None else vault.records.find(name, successor.root)
         )
+        if exact is not None and study.privacy is not None and is_rewritten(vault, exact):
+            exact = None
         is_exact = exact is not None and vault.exclusions.retired_by(exact.root) is None
         version = exact if exact is not None and is_exact else vault.records.version(name)
         vault.require_usable(version)

@@ -18,6 +18,7 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import parse_plan
+from node.base.read_hints import DOUBTFUL
 from node.tables import TableError, file_source
 from node.tables.read_as import parse_read_as
 
@@ -77,6 +78,24 @@ def test_the_last_row_counts_whatever_the_rows_above_hold(tmp_path):
     (path := tmp_path / "rows.csv").write_text("n,x\n" + "a,1\n" * 5 + ",90\n")
 
     assert values(site_of(path, NUMBER)).tolist() == [1] * 5 + [90]
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t", "|"])
+@pytest.mark.parametrize("cells", [('"a;b,c|d\te"', "kg"), ("", "kg"), ("n", "x"), ('"1"', "NA"), ("sep=", "2")])
+def test_no_row_changes_the_layout_below_a_plain_header(tmp_path, separator, cells):
+    for at in (1, 2, 4):
+        lines = [("n", "x"), ("a", "1"), ("b", "1"), ("c", "1")]
+        lines.insert(at, cells)
+        (path := tmp_path / "rows.csv").write_text("".join(separator.join(line) + "\n" for line in lines))
+
+        assert np.count_nonzero(values(site_of(path, NUMBER)) == 1) == 3
+
+
+@pytest.mark.parametrize("last", ["1;2;,3,4,", "1;2;"])
+def test_a_stated_separator_settles_an_ambiguous_header(tmp_path, last):
+    (path := tmp_path / "rows.csv").write_text("x;a;b,c,d,x\n" + "1;2;,3,4,\n" * 20 + f"{last}\n")
+
+    assert values(site_of(path, NUMBER, "separator=;")).tolist() == [1] * 21
 
 
 @pytest.mark.parametrize("codes", [[1, 2], [1, 1], [1, 77], [1, 3.5]])
@@ -161,15 +180,16 @@ def test_persons_are_counted_by_their_ids_and_rows_without_one_are_unused(tmp_pa
     ("column", "good", "bad", "remedy"),
     [(NUMBER, "7", "7,5", "decimal-comma"), (YES_NO, "1", "2", "--missing x=2"), (NUMBER, "7", "-999", "--missing")],
 )
-def test_many_doubtful_cells_stop_an_approval_and_a_few_only_warn(tmp_path, column, good, bad, remedy):
+def test_doubtful_cells_warn_first_and_never_stop_an_approval(tmp_path, column, good, bad, remedy):
     few, many = (site_of(as_csv(tmp_path, [good, "1"] * 50 + [bad] * rows), column) for rows in (3, 30))
     declared = site_of(tmp_path / "rows.csv", column, choices=Choices(missing={"x": (bad,)}))
 
-    assert not few.problems
-    assert any(note.startswith("WARNING") and remedy in note for note in few.notes)
-    assert remedy in many.problems[0]
+    for site in (few, many):
+        assert not site.problems
+        assert site.notes[0].startswith(DOUBTFUL)
+        assert remedy in site.notes[0]
     assert many.select(Count()).frame.rows == 130
-    assert not declared.problems
+    assert not any(note.startswith(DOUBTFUL) for note in declared.notes)
 
 
 def test_dropped_rows_are_unused_but_stay_in_the_published_count(tmp_path):
