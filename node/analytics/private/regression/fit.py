@@ -264,7 +264,7 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
         # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
-        point = _with_norm(point, last, min(1.4 + 80 * last.sd / units, 3))
+        point = _with_norm(point, last, min(1.4 + 60 * last.sd / units, 3))
         unnoticed = _STANDS_OUT * last.sd
     return (yield from _average(point, moves, units, unnoticed))
 

@@ -192,9 +192,9 @@ def _variance(direction: Array, covariance: Array) -> float:
 
 
 def _is_pulled(found: Fit, direction: Array) -> bool:
-    """Whether the downweighted rows would move an estimate. Chance flags a few percent of models, of any size."""
+    """Whether the downweighted rows would move an estimate. The threshold allows for testing every coefficient."""
     pull = dot(direction, found.pull)
-    return pull * pull > (5 + 2 * log(len(direction))) * _variance(direction, found.pull_noise)
+    return pull * pull > (7 + 2 * log(len(direction))) * _variance(direction, found.pull_noise)
 
 
 def _may_be_infinite(found: Fit, term: Result, direction: Array, span: float) -> bool:
