@@ -289,7 +289,7 @@ class Studies:
 
         session, details = self._session, await self.get(study)
         base = await (self._renewed(details) if file is None else run_in_thread(partial(read_study_file, Path(file))))
-        if strangers := [org for org in without if org not in base.owners]:
+        if strangers := [org for org in without if org not in (*base.owners, *details["owners"])]:
             raise InvalidArgument(f"{strangers[0]} is not a data owner; the owners are {', '.join(base.owners)}")
         owners = tuple(org for org in base.owners if org not in without)
         if without and not owners:

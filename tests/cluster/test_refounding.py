@@ -232,7 +232,7 @@ def test_a_private_study_goes_on_with_what_it_had_left_and_a_restored_founder(fo
         site.launch(org)
     net.until(lambda all_: all_["east"]["silent_until"], "east to hear from north")
     net.run("east", "recover", "--yes")
-    amendment = approve(net.publish("north", "study", "amend", study, "--yes"))
+    amendment = approve(net.publish("north", "study", "amend", study, "--without", "west", "--yes"))
     count = ("stats", "count", "--study", amendment, "--again", "--spend")
 
     assert "at most" in tools.raised("--dir", site.folder("north"), *count, "50%")
