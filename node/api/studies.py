@@ -103,7 +103,8 @@ class Studies:
                 Review a private draft, and then set `confirmed_public = true` in it.
             epsilon: What all queries of a private study may spend together.
             delta: The δ of that guarantee. Defaults to 1e-5.
-            unit: The column of person ids, if a private study is to protect persons instead of rows.
+            unit: The column of person ids, if a private study is to protect persons instead of rows. Each of a
+                person's n selected rows then counts 1/n.
             ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
         """
         # Imported lazily: they load pyarrow.

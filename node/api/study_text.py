@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from node.analytics.reports.format4.private.envelope import share_text
+from node.analytics.reports.format4.private.envelope import WEIGHTING, share_text
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
@@ -151,7 +151,7 @@ def _guarantee(privacy: StudyPrivacy) -> list[str]:
         + (
             "A person with several rows is protected less."
             if unit is None
-            else f"This protects persons only if {unit} identifies them in your data."
+            else f"This protects persons only if {unit} identifies them in your data. In results, {WEIGHTING}."
         ),
         PRIVATE_LIMITS,
     ]

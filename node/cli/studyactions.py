@@ -56,7 +56,11 @@ def new(
     epsilon: Epsilon = None,
     delta: Annotated[float | None, typer.Option(help="The δ of a private study. Default: 1e-5.")] = None,
     unit: Annotated[
-        str | None, typer.Option(metavar="COLUMN", help="The person ids, if a private study is to protect persons.")
+        str | None,
+        typer.Option(
+            metavar="COLUMN",
+            help="The person ids, if a private study is to protect persons. Each of their n selected rows counts 1/n.",
+        ),
     ] = None,
     ranges: Ranges = None,
     read_as: ReadAs = None,

@@ -11,6 +11,9 @@
   \code{studies(study)} has the share that remains. Only the \code{fed_} functions with \code{spend} pay, and
   \code{update}, which calls one.
 
+  If the study has a unit, each of a person's n selected rows counts 1/n, as with \code{weights = 1 / n}. This is not an
+  analysis of person means.
+
   A fit's \code{summary}, \code{vcov}, \code{confint} and \code{tidy} include the noise, and use the normal
   distribution. \code{noise.share} is the part of an interval's width that is due to noise. \code{nobs} is noisy too.
   \code{logLik}, \code{AIC}, \code{deviance}, \code{anova}, \code{drop1} and \code{fed_contrast} are errors.

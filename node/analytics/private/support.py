@@ -34,7 +34,7 @@ def _model_options(query: Glm) -> list[tuple[bool, str, str]]:
         (
             query.cluster is not None,
             "cluster()",
-            "a cluster's sum depends on several rows. In a study with --unit, each person already counts once",
+            "a cluster's sum depends on several rows. With --unit, standard errors already allow for a person's rows",
         ),
         (query.weights is not None, "--weights", "the noise would have to cover the largest weight. Remove them"),
         (

@@ -375,3 +375,19 @@ def test_all_totals_and_all_other_rows_reveal_no_more_than_the_guarantee(noise):
 def dense(total, frame):
     vectors = total.contributions(frame)
     return np.eye(total.size)[vectors[0]].sum(axis=1) if isinstance(vectors, tuple) else vectors
+
+
+def test_a_unit_weights_rows_instead_of_fitting_person_means():
+    rng = np.random.default_rng(20)
+    ids = np.repeat(np.arange(2000), rng.integers(1, 6, 2000))
+    between, within = rng.normal(0, 3, 2000)[ids], rng.normal(0, 8, len(ids))
+    rows = {"id": ids.astype(float), "age": 60 + between + within, "cost": between + rng.normal(size=len(ids))}
+    sizes = np.bincount(ids)
+    weighted = np.polyfit(rows["age"], rows["cost"], 1, w=sizes[ids] ** -0.5)[0]
+    of_means = np.polyfit(*(np.bincount(ids, rows[name]) / sizes for name in ("age", "cost")), 1)[0]
+
+    report = private_report(model("cost ~ age", epsilon=1000, share=1, unit="id"), rows, rng.standard_normal)
+
+    assert values(report, "estimate")[1] == pytest.approx(weighted, rel=0.02)
+    assert of_means > 1.5 * weighted
+    assert "selected rows counts 1/n" in dict(report.facts)["Weighting"]

@@ -9,10 +9,13 @@ from node.analytics.reports.format4.inputs import Analysis, Result
 
 ENVELOPE: Final = ("kind", "sites", "cohort")
 COST: Final = "Cost"
+WEIGHTING: Final = "each of a person's n selected rows counts 1/n. This is not an analysis of person means"
 
 
 def share_text(share: float) -> str:
     """A share of a budget, such as 30%, 12.5% or 0.04%. Only all of it is 100%."""
+    if 0 < share < 1e-5:
+        return "<0.001%"
     digits = 2 if share < 0.01 else 6 if 0.999 < share < 1 else 3
     return f"{100 * share:.{digits}g}%"
 
@@ -27,9 +30,10 @@ def privacy_facts(private: Result) -> tuple[tuple[str, str], ...]:
     """Describes what `privacy_json` returns."""
     unit = private["unit"]
     budget = f"ε = {plain(private['epsilon'])}, δ = {plain(private['delta'])}"
-    protected = "each row" if unit is None else f"each person ({unit}), who counts once, with the mean of their rows"
+    protected = "each row" if unit is None else f"each person ({unit})"
     return (
         ("Privacy", f"differentially private for {protected}"),
+        *[("Weighting", WEIGHTING)] * (unit is not None),
         (COST, f"{share_text(private['share'])} of the study's budget ({budget})"),
     )
 
