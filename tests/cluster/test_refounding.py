@@ -16,8 +16,10 @@ from node.base.codec import encode
 from node.base.types import Digest
 from node.cli.main import lepton as application
 from node.ledger.apply import members_at_head
-from node.ledger.contracts.sharing import Register
+from node.ledger.contracts.privacy import RemoveBudget
+from node.ledger.contracts.sharing import Authorize, Register
 from node.local.processes import wipe
+from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.trial_rows import trial_rows, write_trial
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
@@ -261,6 +263,7 @@ def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(
     net.run("east", "network", "refound", genesis, "--accept-fork", "--yes")
     net.admit("east", ("north",))
     net.publish("east", "privacy", "budget", "patients", "--epsilon", 6, "--yes")
+    assert net.json("east", "status")["paused_because"] is None
 
     site.end("north")
     shutil.rmtree(site.folder("north"))
@@ -284,3 +287,27 @@ def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(
     assert not stateless.final
     assert "vote log" in silent
     assert net.json("north", "privacy", "show", "east/patients")[0]["epsilon"] == 5
+
+
+def test_a_returning_member_is_paused_until_it_has_undone_what_the_founder_forged(found):
+    net = found("east", "north")
+    site, root = net.site, net.root
+    net.add_data("east", "patients", 1)
+    net.publish("east", "privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    net.lose("east")
+    site.stop()
+    forger = StoppedNetwork(site.folder("north").parent)
+    forger.resume_from("north", ["north"])
+    forger.call("east", "privacy", "remove-budget", RemoveBudget("east/patients"))
+    forger.call("east", "sharing", "authorize", Authorize("east/patients", "north"))
+    net.run("north", "network", "refound", root / "file", "--accept-fork", "--yes")
+    asyncio.run(site.start())
+    net.run("east", "network", "refound", site.folder("north") / "genesis.json", "--accept-fork", "--yes")
+    net.admit("east", ("north",))
+
+    paused = net.json("east", "status")["paused_because"]
+    assert "east/patients has no privacy budget; north may receive east/patients" in paused
+    net.publish("east", "privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    assert "no privacy budget" not in net.json("east", "status")["paused_because"]
+    net.run("east", "data", "unauthorize", "patients", "--to", "north")
+    assert net.json("east", "status")["paused_because"] is None

@@ -11,6 +11,7 @@ from node.app.daemon.applicants import Applicants, JoinRequestHandler
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.gate import ConsentGate
 from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.returned import BaselineCheck
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.gate import DecisionGate
@@ -81,6 +82,8 @@ class MemberNode(LedgerNode):
         self._withdrawal_files = WithdrawalFiles(self._folder)
         # Whatever uses this member's data checks its permissions in this state.
         self._pending = PendingState(self.org, self.chain, self.store.state, self._withdrawal_files)
+        self._baseline = BaselineCheck(self._folder, self._pending)
+        self._transactions.observers.append(self._baseline.note)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
         self._assemble_work(clock, entropy, members)
@@ -109,8 +112,9 @@ class MemberNode(LedgerNode):
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
         rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault, self.auditor.on_job)
+        stale = partial(is_stale, self.engine.replica)
         self._gate = ConsentGate(
-            self.org, self._pending, rows, Programs(self._folder), partial(is_stale, self.engine.replica)
+            self.org, self._pending, rows, Programs(self._folder), stale, self._baseline.why_paused
         )
         learner = learner_of(
             self._folder,

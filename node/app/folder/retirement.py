@@ -17,6 +17,7 @@ from pathlib import Path
 
 from node.app.folder.formats import raise_folder_format
 from node.app.folder.settings import FOLDER_TAG, Folder, Settings, SettingsError, read_settings, write_settings
+from node.base.codec import decode, encode
 from node.base.types import Digest, Genesis, Height
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -27,8 +28,19 @@ from node.edge.storage import (
     write_genesis_draft,
 )
 from node.edge.storage.files import sync_folder
+from node.ledger.refounding.baseline import Baseline
 
 NAME_DIGITS = 16
+
+
+def read_baseline(member: Folder) -> Baseline:
+    """Raises `OSError`, `DecodeError`."""
+    return decode(Baseline, member.baseline.read_bytes())
+
+
+def write_baseline(member: Folder, baseline: Baseline) -> None:
+    """Raises `OSError`."""
+    write_atomically(member.baseline, encode(baseline), mode=PRIVATE_MODE)
 
 
 class RetiredChain:

@@ -29,6 +29,7 @@
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
     DIR/notifications/   what each destination has received
     DIR/retired/         the chains that this member has left in a refounding
+    DIR/baseline         what the retired ledger allowed with its data, if it has followed a successor
     DIR/audit/           the audit trail: who did what, and each use of this member's data
 """
 
@@ -416,6 +417,7 @@ class Folder:
     notifications = _FolderPath("notifications")
     audit = _FolderPath("audit")
     retired = _FolderPath("retired")
+    baseline = _FolderPath("baseline")
 
 
 def read_settings(root: Path) -> Settings:

@@ -40,6 +40,8 @@ class ConsentGate:
     programs: Programs
     is_stale: Callable[[], bool]
     """Whether the ledger may lack withdrawals that this member made before it was restored."""
+    why_looser: Callable[[], str | None]
+    """What the ledger allows beyond the one that this member retired in a refounding."""
 
     def why_paused(self) -> str | None:
         """Why this member acts on no consent at all, for its operator."""
@@ -48,7 +50,7 @@ class ConsentGate:
             return f"the withdrawal in {path} is damaged; repeat the command that made it, then delete the file"
         if self._is_leaving():
             return "this member is leaving the network"
-        return RESTORED if self.is_stale() else None
+        return RESTORED if self.is_stale() else self.why_looser()
 
     def guard(self, served: Iterable[Served[Any]]) -> list[Served[Any]]:
         """Make the handlers obey a pause and, if they read the pending state, the newest withdrawals."""

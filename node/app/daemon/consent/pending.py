@@ -69,7 +69,7 @@ class PendingState:
 
     def is_valid(self, withdrawal: Withdrawal) -> bool:
         """Whether the committed state would accept the call."""
-        return self._apply(Overlay(self.committed), withdrawal)
+        return self.apply(Overlay(self.committed), withdrawal)
 
     def has_effect(self, withdrawal: Withdrawal) -> bool:
         """Whether the committed state has anything that the call takes back."""
@@ -131,15 +131,20 @@ class PendingState:
             overlay = Overlay(self.committed)
             for stored in self.stored:
                 for call in (stored.withdrawal, *self.follow_ups(stored.withdrawal)):
-                    self._apply(overlay, call)
+                    self.apply(overlay, call)
             self._overlay = self.revision, overlay
         return self._overlay[1]
 
-    def _apply(self, overlay: Overlay, call: Withdrawal) -> bool:
-        head, members = system.head(overlay), system.quorums(overlay).next
-        parameters = system.parameters(overlay)
-        frame = Frame(self._chain, Height(head.height + 1), head.time_ms, members, members, parameters, verify)
-        body = TransactionBody(self._chain, self._org, 0, head.time_ms, call.contract, call.method, call.payload)
+    def frame(self) -> Frame:
+        """That of the next block, at the time of the last one."""
+        head, members = system.head(self.committed), system.quorums(self.committed).next
+        parameters = system.parameters(self.committed)
+        return Frame(self._chain, Height(head.height + 1), head.time_ms, members, members, parameters, verify)
+
+    def apply(self, overlay: Overlay, call: Withdrawal) -> bool:
+        """Run a call of this member on an overlay of the committed state. Returns whether it is accepted."""
+        frame = self.frame()
+        body = TransactionBody(self._chain, self._org, 0, frame.time_ms, call.contract, call.method, call.payload)
         try:
             return run_transaction(overlay, CONTRACTS, frame, Transaction(body, Signature(bytes(64)))).accepted
         except Unacceptable:
