@@ -65,11 +65,18 @@ class Column:
             ]
             found = {_key(name) for code in codes for name in (code, labels.get(code, code))}
             self.applied_codes.update(code for code in self.missing_codes if _key(code) in found)
-            self.removed_labels |= {
-                _spelled(code): labels[code] for code in codes if code in labels and _key(labels[code]) not in declared
-            }
+            self.note_removed(codes)
             values = pc.if_else(pc.is_in(values, pa.array(codes, values.type)), None, values)
         return values
+
+    def note_removed(self, codes: Iterable[float | str]) -> None:
+        """Add to `removed_labels` those of these codes that belong there."""
+        declared, wanted = set(map(_key, self.missing_codes)), set(codes)
+        self.removed_labels |= {
+            _spelled(code): label
+            for code, label in self.variable.value_labels.items()
+            if code in wanted and _is_listed(code, self.missing_codes) and _key(label) not in declared
+        }
 
     def update(self, values: Any) -> None:
         """Take note of the next `cleaned` values."""

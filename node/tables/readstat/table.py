@@ -53,6 +53,8 @@ def read_statistical_file(
             # The declared labels and type decide, not the values that the rows have.
             column.used_labels, column.unlabelled = dict(column.variable.value_labels), set()
             column.is_rounded, column.is_whole = column.variable.storage == "float", False
+            column.removed_labels.clear()
+            column.note_removed(column.variable.value_labels)
         if not read_as.codes:
             column.choose_labels(texts.get(expected.get(name, name), ()), is_number=expected.get(name) in numbers)
     # A label is stored once, but copied into every cell.

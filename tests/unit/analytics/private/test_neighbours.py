@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from node.analytics.data.choices import NO_CHOICES
+from node.analytics.data.choices import NO_CHOICES, Choices
 from node.analytics.data.site import open_site
 from node.analytics.private.computation import PrivateComputation
 from node.analytics.private.registry import private_procedure_for
@@ -26,6 +26,7 @@ from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.worker.messages import Contribute, Load, Table
 from node.analytics.worker.process import Worker
+from node.base.errors import EXPLAINED
 from node.programs.extra_files import digest_of
 from node.tables import file_source
 
@@ -252,3 +253,19 @@ def test_false_totals_cannot_raise_a_units_influence(tmp_path, kind, unit):
             squared_mu += sum((each.sum.norm / each.sd) ** 2 for each in sums)
             state = computation.advance(state, rng.integers(1 - bound, bound, computation.length))
         assert squared_mu <= analysis.query.cost / 1e6
+
+
+@pytest.mark.parametrize("last", [1, 9])
+def test_a_missing_code_whose_label_is_a_level_is_refused_whether_or_not_a_row_has_it(tmp_path, last):
+    file, choices = tmp_path / "rows.dta", Choices(missing={"dx": ("9",)})
+    frame = pl.DataFrame({"dx": [1, 2, last], "other": [1, 1, 1]})
+    pyreadstat.write_dta(frame, file, variable_value_labels={"dx": {1: "flu", 2: "cold", 9: "other"}})
+
+    def rows(*levels):
+        columns = {"dx": {"kind": "categorical", "levels": levels}}
+        plan = parse_with_derived({"disclosure": "private", "epsilon": 1, "cohorts": {"all": {}}, "columns": columns})
+        return open_site(file_source(file), plan, choices).rows
+
+    assert rows("flu", "cold") == 3
+    with pytest.raises(EXPLAINED, match="9 is declared as missing, but means 'other'"):
+        rows("flu", "cold", "other")
