@@ -74,6 +74,8 @@ class Model:
     """The part of the query's cost that is left for the fit."""
     noise: float
     """The standard deviation of a sum of norm 1 at the whole cost."""
+    bounds: tuple[float, float] | None
+    """The range to which a numeric outcome is clipped, if it is not transformed."""
 
     @property
     def lengths(self) -> tuple[int, ...]:
@@ -264,7 +266,10 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
     if not model.is_event:
         (last,) = yield (point.score_lengths(0.5),)
         # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
-        point = _with_norm(point, last, min(1.4 + 60 * last.sd / units, 3))
+        seen, wide = (_with_norm(point, last, margin).score_norm for margin in (1, min(1.4 + 60 * last.sd / units, 3)))
+        # The margin only adds noise once it exceeds what the range allows a typical row.
+        possible = math.sqrt(model.size) * max(abs(bound - centre) for bound in model.bounds or (math.inf,))
+        point = replace(point, score_norm=min(wide, max(seen, possible)))
         unnoticed = _STANDS_OUT * last.sd
     return (yield from _average(point, moves, units, unnoticed))
 

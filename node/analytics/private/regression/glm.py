@@ -67,8 +67,10 @@ class PrivateGlm(PrivateProcedure):
             raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
         self._contrasts = [(text, parse_contrast(text, names)) for text in query.contrasts]
         is_logistic, share = query.family == "binomial", 1 - self._scaling.share
+        is_plain = query.response.transform == "none" and analysis.is_numeric(query.outcome)
+        bounds, noise = analysis.numeric(query.outcome).range if is_plain else None, self.noise_sd(1, 1)
         self._model = Model(
-            len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share, self.noise_sd(1, 1)
+            len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share, noise, bounds
         )
 
     @property
@@ -111,9 +113,7 @@ class PrivateGlm(PrivateProcedure):
 
     def _can_exceed(self, limit: float) -> bool:
         """Whether the outcome's range leaves room for residuals well beyond the limit."""
-        outcome, analysis = self._query.outcome, self.analysis
-        is_plain = self._query.response.transform == "none" and analysis.is_numeric(outcome)
-        bounds = analysis.numeric(outcome).range if is_plain else None
+        bounds = self._model.bounds
         return bounds is None or bounds[1] - bounds[0] > 2 * limit
 
     def _level_count(self, variable: Variable) -> int:

@@ -391,3 +391,14 @@ def test_a_unit_weights_rows_instead_of_fitting_person_means():
     assert values(report, "estimate")[1] == pytest.approx(weighted, rel=0.02)
     assert of_means > 1.5 * weighted
     assert "selected rows counts 1/n" in dict(report.facts)["Weighting"]
+
+
+def test_the_margin_on_the_residual_limit_ends_at_the_outcomes_range():
+    rng = np.random.default_rng(21)
+    rows = registry(rng, 4000) | {"cost": np.where(np.arange(4000) % 100, rng.normal(50, 15, 4000), 1200)}
+    analysis = model("cost ~ sex", epsilon=100, share=0.1, columns=COLUMNS | {"cost": numeric(0, 200)})
+
+    limits = [private_report(analysis, rows, rng.standard_normal).json["residual_limit"] for _ in range(6)]
+
+    # The largest residuals are 150, and the histogram's bins are half octaves.
+    assert 140 < min(limits) <= max(limits) < 150 * 2**0.5
