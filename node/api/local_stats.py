@@ -11,6 +11,7 @@ from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
 from node.analytics.data.drafting import DATE, Draft, local_plan
 from node.analytics.data.grids import cut_points, value_range
+from node.analytics.data.private_reading import read_private
 from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.registry import private_procedure_for
@@ -38,7 +39,11 @@ from node.tables.read_as import parse_read_as
 
 _NOT_PRIVATE = (
     "This result is exact, so it is not private. Unlike the private study's, it has no noise, clips no value to its "
-    "range, and counts rows, never persons."
+    "range, and counts each row in full."
+)
+_NOT_WEIGHTED = (
+    "It is not weighted by person. In the study, each of a person's n selected rows counts 1/n, and rows without an id "
+    "are not used, so estimates can differ."
 )
 
 
@@ -71,8 +76,7 @@ class LocalStats(Queries):
         plan = await self._study_plan(study) if study else None
         notes: tuple[str, ...] = ()
         if plan is not None and plan.disclosure == "private":
-            notes = (_NOT_PRIVATE, *_why_rejected(plan, request))
-            plan = parse_plan(plan.model_dump(exclude={"epsilon", "delta", "unit"}) | {"disclosure": "exact"})
+            notes = (_NOT_PRIVATE, *[_NOT_WEIGHTED] * (plan.unit is not None), *_why_rejected(plan, request))
         async with find_data(self._session, self._data) as path:
             result = await run_in_thread(lambda: self._compute(path, request, plan, cohort))
         return StatsResult(result.report, notes=notes)
@@ -106,6 +110,9 @@ class LocalStats(Queries):
 
     def _compute(self, path: Path, request: QueryRequest, declared: Plan | None, cohort: str | None) -> StatsResult:
         source, sites = file_source(path), (self._data.name,)
+        private = declared if declared and declared.disclosure == "private" else None
+        if private:
+            declared = parse_plan(private.model_dump(exclude={"epsilon", "delta", "unit"}) | {"disclosure": "exact"})
         plan, left_out = (
             (self._with_definitions(source, declared), ()) if declared else self._inferred_plan(source, request)
         )
@@ -120,8 +127,16 @@ class LocalStats(Queries):
                 for pairs in (choices.missing, choices.real)
             )
             choices = Choices(missing=missing, real=real)
-        rows = read_rows(source, plan, choices, self._read_as)
-        if isinstance(query, Glm) and query.family == "poisson" and not _is_derived(plan, query.outcome):
+        if private:
+            rows = read_private(source, private.model_copy(update={"columns": plan.columns}), choices, self._read_as)
+        else:
+            rows = read_rows(source, plan, choices, self._read_as)
+        if (
+            not private
+            and isinstance(query, Glm)
+            and query.family == "poisson"
+            and not _is_derived(plan, query.outcome)
+        ):
             # The report can warn about codes only if the plan has them as levels.
             values = rows.frame.numbers.get(query.outcome)
             if values is not None and set(np.unique(values[rows.frame.present(query.outcome)])) == {1, 2}:
@@ -135,7 +150,11 @@ class LocalStats(Queries):
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         analysis.check_names()
         result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame, name=sites[0])], rules=False)
-        notes = (*left_out, *rows.notes, *describe_suspected(rows.suspected))
+        notes = (
+            *left_out,
+            *(note.removeprefix("WARNING: ") for note in rows.notes),
+            *describe_suspected(rows.suspected),
+        )
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):
             notes += (f"Also excluded from cohort {cohort}: rows with a missing value in {listed(lacking)}.",)
         return StatsResult(build_report(result, analysis), notes=notes)

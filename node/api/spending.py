@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any, Final
 
+from node.analytics.errors import AnalyticsError
 from node.analytics.reports.format4.private.envelope import share_text
+from node.analytics.spec.conditions import Condition, parse_condition
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
 from node.api.errors import InvalidArgument
@@ -101,7 +103,15 @@ def why_unaffordable(study: Study, cost: int) -> str:
 
 def _computed(fields: Mapping[str, Any]) -> dict[str, Any]:
     kept = {name: value for name, value in fields.items() if name not in DISPLAY_FIELDS}
-    return kept | {"where": sorted(fields.get("where", ()))}
+    return kept | {"where": frozenset(map(_condition, fields.get("where", ())))}
+
+
+def _condition(text: str) -> Condition | str:
+    """Another analyst's query may have an invalid one."""
+    try:
+        return parse_condition(text)
+    except AnalyticsError:
+        return text
 
 
 def _has_same_meaning(earlier: Study, current: Study) -> bool:

@@ -13,6 +13,7 @@ from pydantic import TypeAdapter
 from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.errors import Rule
 from node.analytics.private.registry import private_procedure_for
+from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
 from node.analytics.reports.format4.private.envelope import share_text, with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
@@ -203,6 +204,8 @@ class Stats(Queries):
                 "FILE to validate this model on your own rows"
             )
         details = await self._usable(study)
+        if plan_of(details).disclosure == "private":
+            check_kind("validate")
         job = await self._session.client.job(await self._session.find("job", model))
         return await self._ask(details, plan_of(details), validation_query(job))
 

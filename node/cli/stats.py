@@ -355,11 +355,16 @@ def validate(
     read_as: ReadAs = None,
     out: Out = None,
     json: Json = False,
+    spend: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Validate a trained model on all sites' held-out rows: AUC and calibration, or R².
 
     Example: lepton stats validate 3f9a --out calibration.svg
     """
+    if spend is not None:
+        from node.analytics.private.support import check_kind
+
+        check_kind("validate")
     run(
         context,
         Source(data, missing, real, derive, read_as),

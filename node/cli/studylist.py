@@ -41,5 +41,7 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
 
 
 def _privacy(study: StudySummary) -> str:
+    from node.analytics.reports.format4.private.envelope import share_text
+
     privacy = study.get("privacy")
-    return "" if privacy is None else f", {100 * privacy['remaining_share']:.3g}% of ε = {privacy['epsilon']:g} left"
+    return "" if privacy is None else f", {share_text(privacy['remaining_share'])} of ε = {privacy['epsilon']:g} left"

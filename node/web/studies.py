@@ -33,7 +33,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
     study, org = await member.studies.get(request.path_params["study"]), (await member.status())["org"]
     translate = Translations(language_of(request))
     plan = None if study["plan"] is None else parse_plan(study["plan"])
-    columns = {} if plan is None else plan.columns
+    columns, unit = ({}, None) if plan is None else (plan.columns, plan.unit)
     return PageData(
         "study.html",
         study["name"],
@@ -41,7 +41,10 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "study": study,
             "org": org,
             "plan": plan,
-            "columns": [(name, column, "; ".join(_describe(column, translate))) for name, column in columns.items()],
+            "columns": [
+                (name, column, "; ".join(_describe(column, translate, is_unit=name == unit)))
+                for name, column in columns.items()
+            ],
             "people": await people(member, request, study["id"], study["proposer"]),
             "approval": await _approval(member, request, study, org) if may(request, "studies.approve") else None,
             # Notes may quote the member's data.
@@ -81,7 +84,7 @@ async def _approval(member: Member, request: Request, study: Study, org: str) ->
     return {"usable": await usable_data_sets(member, org), "paths": paths}
 
 
-def _describe(column: NumericColumn | CategoricalColumn, translate: Translations) -> Iterator[str]:
+def _describe(column: NumericColumn | CategoricalColumn, translate: Translations, *, is_unit: bool) -> Iterator[str]:
     yield from filter(None, column.model_dump(include={"label", "unit"}).values())
     if column.expression:
         yield translate("derived as {expression}", expression=column.expression)
@@ -106,7 +109,9 @@ def _describe(column: NumericColumn | CategoricalColumn, translate: Translations
             yield translate("time grid {values}", values=", ".join(points))
         if column.exposure:
             yield translate("exposure")
-        if column.identifier:
+        if is_unit:
+            yield translate("the ids of the protected persons; each of a person's n selected rows counts 1/n")
+        elif column.identifier:
             yield translate("an identifier, only for cluster()")
     if column.missing:
         yield translate("missing codes {values}", values=", ".join(column.missing))

@@ -14,10 +14,15 @@ _KINDS: Final = {
 }
 
 
+def check_kind(kind: str) -> None:
+    """Raise `AnalyticsError` if a private study answers no query of this kind."""
+    if kind in _KINDS:
+        raise AnalyticsError(f"A private study cannot run `{kind}`, because {_KINDS[kind]}.")
+
+
 def check_supported(query: Query) -> None:
     """Raise `AnalyticsError` if no private procedure answers the query."""
-    if query.kind in _KINDS:
-        raise AnalyticsError(f"A private study cannot run `{query.kind}`, because {_KINDS[query.kind]}.")
+    check_kind(query.kind)
     if isinstance(query, Glm):
         for is_used, option, reason in _model_options(query):
             if is_used:

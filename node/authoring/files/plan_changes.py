@@ -11,7 +11,10 @@ _REMOVED_LISTED_MAX: Final = 10
 
 def column_rows(plan: Plan) -> list[tuple[str, str]]:
     """Each column's name and definition."""
-    return [(name, "; ".join(_definition(column))) for name, column in plan.columns.items()]
+    return [
+        (name, "the ids of the protected persons" if name == plan.unit else "; ".join(_definition(column)))
+        for name, column in plan.columns.items()
+    ]
 
 
 def cohort_rows(plan: Plan) -> list[tuple[str, str]]:

@@ -13,7 +13,7 @@ from node.analytics.data.grids import grid_text, parse_grid
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import declared_fields, parse_with_derived
 from node.analytics.spec.fields import Strict
-from node.analytics.spec.kinds import Kind
+from node.analytics.spec.kinds import PRIVATE_KINDS, Kind
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import (
     CategoricalColumn,
@@ -146,7 +146,7 @@ class StudyFile(Strict):
     analysts: _Orgs = Field(default=(), max_length=ANALYSTS_MAX)
     """The members that may query. Default: the proposer."""
     queries: tuple[Annotated[str, AfterValidator(_kind)], ...] = KINDS
-    """The kinds of queries that daemons approve without a person."""
+    """The kinds of queries that daemons approve without a person. Default: all that the study can answer."""
     quota: int = Field(default=QUOTA, ge=1, le=QUOTA_MAX, strict=True)
     """The number of queries, including blocked ones."""
     expires: datetime.date
@@ -255,8 +255,9 @@ def _head(study: StudyFile) -> str:
 
 
 def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:
+    queries = PRIVATE_KINDS if plan.disclosure == "private" else KINDS
     try:
-        return StudyFile.model_validate({**terms, "plan": plan})
+        return StudyFile.model_validate({"queries": queries, **terms, "plan": plan})
     except ValidationError as error:
         raise StudyFileError(f"invalid study: {describe_errors(error)}") from error
 

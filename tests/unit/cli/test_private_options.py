@@ -5,8 +5,10 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from node.analytics.reports.format4.private.envelope import share_text
+from node.analytics.spec.descriptive import Count
 from node.api import InvalidArgument
-from node.api.spending import Spending
+from node.api.spending import Spending, find_paid
 from node.authoring.files.studyfile import read_study_file
 from node.cli.main import lepton
 from tests.tools.private_registry import STUDY, write_registry
@@ -56,3 +58,44 @@ def test_a_private_plan_on_a_file_gives_exact_results_and_says_so(stats):
     assert (count["rows"], "private" in count) == (300, False)
     assert "it is not private" in count["warnings"][-1]
     assert "The study would reject this query" in cox["warnings"][-1]
+
+
+def test_a_rehearsal_reads_invalid_cells_as_missing_and_says_that_it_does_not_weight(tmp_path, study, stats):
+    with_unit = STUDY.replace("[columns]", 'unit = "id"\n[columns]\nid = { identifier = true }')
+    study.write_text(with_unit)
+    rows = ["a,30,1,F,0", "a,40,1,F,0", "b,<5,1,M,1", "c,50,1,U,1", ",60,1,M,0"]
+    (tmp_path / "rows.csv").write_text("\n".join(["id,age,days,sex,disease", *rows]))
+
+    done = stats("count", "--where", "old > 0", "--where", "sex is not missing", "--derive", "old = age - 1", "--json")
+
+    result = json.loads(done.stdout)
+    assert result["rows"] == 3
+    for text in ("'<5' don't fit", "'U' don't fit", "not weighted by person", "clips no value"):
+        assert text in " ".join(result["warnings"])
+    assert not any(advice in done.output for advice in ("--omit", "amend --data"))
+
+
+def test_a_private_study_lists_only_the_queries_that_it_answers(study):
+    assert set(read_study_file(study).queries) == {"count", "table1", "crosstab", "histogram", "glm", "km"}
+
+
+def test_validate_with_spend_gives_the_reason():
+    done = CliRunner().invoke(lepton, ["stats", "validate", "3f9a", "--spend", "1%"])
+
+    assert done.exit_code
+    assert "cannot run `validate`, because" in f"{done.output}{done.exception}"
+
+
+def test_what_rounding_leaves_of_a_budget_has_no_exponent():
+    assert list(map(share_text, (0, 7.2e-8, 1e-5, 0.3))) == ["0%", "<0.001%", "0.001%", "30%"]
+
+
+@pytest.mark.parametrize(("where", "is_paid"), [(("sex='F'", "age>=60"), True), (("age > 60", "sex == 'F'"), False)])
+def test_reordered_and_respaced_conditions_are_the_same_query(study, where, is_paid):
+    plan, spending = read_study_file(study).plan, Spending("1%")
+    fields = Count(cost=spending.cost(plan)).model_dump(mode="json")
+    common = {"id": "ab" * 32, "analyst": "ada", "sites": {}, "refunded": False, "state": "done"}
+    queries = [common | {"query": fields | {"where": each}} for each in (["?"], ["age >= 60", "sex == 'F'"])]
+    version = common | {"privacy": {}, "plan": plan.model_dump(mode="json"), "queries": queries}
+
+    assert (find_paid([version], Count(where=where), spending, "ada") is not None) == is_paid
