@@ -10,7 +10,7 @@ from typing import assert_never
 from node.base.documents import read_object
 from node.base.types import CardBody
 from node.edge.storage import PRIVATE_MODE, FileDamaged, KeyName, write_atomically
-from node.edge.storage.keys import KEYS_FOLDER
+from node.edge.storage.keys import KEYS_FOLDER, key_path
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +54,18 @@ def read_stored_keys(root: Path, current: CardBody) -> dict[KeyName, StoredKey]:
     return {
         name: key for name, key in stored.items() if key.sha256 != hashlib.sha256(public_key(current, name)).hexdigest()
     }
+
+
+def has_keys_of(root: Path, own: CardBody, newer: CardBody) -> bool:
+    """Whether each key of the newer card is that of the folder's own card, or is stored. Raises `FileDamaged`."""
+    stored = read_stored_keys(root, own)
+    return all(
+        name in stored
+        and stored[name].sha256 == hashlib.sha256(public_key(newer, name)).hexdigest()
+        and key_path(root, name, stored[name].generation).exists()
+        for name in KeyName
+        if public_key(own, name) != public_key(newer, name)
+    )
 
 
 def write_stored_keys(root: Path, stored: Mapping[KeyName, StoredKey]) -> None:

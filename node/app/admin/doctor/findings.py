@@ -168,8 +168,8 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
     elif card.sequence < sequence:
         message = f"the folder's card has sequence number {card.sequence}, but the newest on the ledger is {sequence}"
         if _has_current_keys(snapshot):
-            # Another member published it.
-            advice = "nothing to do: the daemon has the keys, and will write the card to the folder at its next start"
+            # Another member published it, or the folder is a backup from before `lepton keys activate`.
+            advice = "nothing to do: the folder has the keys, and the daemon will write the card at its next start"
             yield Finding("keys", Severity.NOTE, message, advice)
         else:
             advice = "restore the newest keys and card from a backup: only those on the ledger are valid"
@@ -189,8 +189,10 @@ def keys(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def _has_current_keys(snapshot: Snapshot) -> bool:
-    """Whether the daemon has loaded the active node key and the newest TLS certificate."""
-    if snapshot.daemon is None or snapshot.ledger is None or snapshot.ledger.node_key is None:
+    """Whether the daemon has loaded the active node key and the newest TLS certificate, or will at its start."""
+    if snapshot.daemon is None:
+        return snapshot.ledger is not None and snapshot.ledger.folder_has_keys
+    if snapshot.ledger is None or snapshot.ledger.node_key is None:
         return False
     held = snapshot.daemon.held
     newest = snapshot.ledger.certificates[:1]

@@ -26,7 +26,7 @@ from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
 from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, SettingsError, read_settings
-from node.app.folder.stored_keys import read_stored_keys
+from node.app.folder.stored_keys import has_keys_of, read_stored_keys
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
@@ -166,7 +166,11 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
         try:
             reader = SqliteReader(folder.ledger, frozen=True)
             try:
-                ledger = replace(_ledger(reader, org), stored_keys=_stored_keys(folder, reader, org, damaged))
+                ledger = replace(
+                    _ledger(reader, org),
+                    stored_keys=_stored_keys(folder, reader, org, damaged),
+                    folder_has_keys=_has_keys(folder, reader, org),
+                )
                 blocks, per_day = ledger.height, _blocks_per_day(reader)
             finally:
                 reader.close()
@@ -226,6 +230,15 @@ def _stored_keys(folder: Folder, reader: SqliteReader, org: OrgId, damaged: list
     except FileError as error:
         damaged.append(str(error))
         return ()
+
+
+def _has_keys(folder: Folder, reader: SqliteReader, org: OrgId) -> bool:
+    card = membership.card_of(view(reader, membership.NAME), org)
+    try:
+        return card is not None and has_keys_of(folder.root, read_card(folder.card).body, card.body)
+    except FileError:
+        # Other checks report the missing or damaged file.
+        return False
 
 
 def accepted_status(members: View, org: OrgId) -> str | None:

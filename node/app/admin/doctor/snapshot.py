@@ -83,6 +83,8 @@ class LedgerInfo:
     """The supporters of each open motion to upgrade it, by version."""
     stored_keys: tuple[str, ...] = ()
     """The kinds of new keys that wait for `lepton keys activate`."""
+    folder_has_keys: bool = False
+    """Whether the folder's card and its record of stored keys cover all keys of the newest card."""
 
 
 @dataclass(frozen=True, slots=True)
