@@ -205,6 +205,26 @@ def test_where_the_chain_needs_everybody_only_the_operator_ends_the_silence(memb
     grow(simulation, 2)
 
 
+def test_peers_see_a_silent_member_once_a_block_is_overdue():
+    simulation = started(3)
+    grow(simulation, 2)
+    lost, peer, other = simulation.founded.orgs
+    stop(simulation, lost)
+    simulation.members[lost].disk.wipe_votes()
+    simulation.start(lost)
+    simulation.run(5_000)
+    replica = simulation.members[peer].replica
+    assert replica.height_status.deadline_ms is None
+
+    simulation.submit(peer)
+    simulation.run(10_000)
+
+    status = replica.height_status
+    assert status.deadline_ms is not None
+    assert status.round == 1
+    assert {other, lost} & dict(status.rounds).keys() == {other}
+
+
 def test_the_operator_is_refused_while_the_member_is_behind_and_when_it_is_not_silent():
     simulation = started()
     grow(simulation, 3)

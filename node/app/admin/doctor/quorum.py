@@ -48,7 +48,7 @@ def quorum(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("quorum", Severity.PROBLEM, message, advice)
     elif daemon.silent_because is not None and snapshot.org in present:
         yield _without_own_vote(consensus, present, missing)
-    elif consensus.wanted and consensus.round > ROUNDS_USUAL:
+    elif _is_stalled(consensus, snapshot.org):
         yield _stalled(snapshot, consensus, present)
     else:
         spare = len(present) - consensus.quorum
@@ -83,6 +83,12 @@ def _without_own_vote(consensus: ConsensusInfo, present: list[str], missing: lis
             "quorum", Severity.WARNING, message, "see area 'waiting'; one more failure would stop the network"
         )
     return Finding("quorum", Severity.OK, f"{message}; can tolerate {counted(spare, 'more failure')}")
+
+
+def _is_stalled(consensus: ConsensusInfo, org: str) -> bool:
+    """Whether a block is overdue. Rounds after the first timeout advance only while a quorum takes part."""
+    lacks_voters = consensus.round > 0 and len({org, *consensus.rounds}) < consensus.quorum
+    return consensus.wanted and (consensus.round > ROUNDS_USUAL or lacks_voters)
 
 
 def _stalled(snapshot: Snapshot, consensus: ConsensusInfo, present: list[str]) -> Finding:

@@ -235,6 +235,12 @@ TABLE = {
         "no quorum: 3 of 4 members connected, 3 required, but this member cannot vote",
     ),
     "no proposal": (agreement(HEALTHY, **STUCK), "quorum", P, "bob has not proposed"),
+    "silent members keep the round from advancing": (
+        agreement(HEALTHY, wanted=True, round=1, rounds={"ada": 1, "bob": 1}),
+        "quorum",
+        P,
+        "no message for this height from: cid, dot",
+    ),
     "silent member": (agreement(HEALTHY, **STUCK), "quorum", P, "no message for this height from: dot"),
     "lower round": (agreement(HEALTHY, **STUCK), "quorum", P, "in a lower round: cid"),
     "votes missing": (
