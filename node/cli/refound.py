@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from node.app.folder.settings import Folder
 from node.cli.basics import CommandError, Json, print_json, print_text, sanitize
 from node.cli.common import call_member
 
@@ -79,7 +80,12 @@ def _print_result(result: "Refounding", file: str, lepton: str) -> None:
         print_text("Run the same command when the file comes back.")
         return
     print_text(f"Installed the successor, chain {result.chain}. Its founders are {', '.join(result.founders)}.")
-    print_text(f"The old ledger, and the genesis file for its model cards and results, are in {result.archive}.")
+    if Folder(Path(result.archive)).ledger.exists():
+        print_text(f"The old ledger, and the genesis file for its model cards and results, are in {result.archive}.")
+    else:
+        print_text(
+            f"This folder had no ledger. The genesis file for old model cards and results is in {result.archive}."
+        )
     if not result.is_founder:
         print_text(f"To apply for admission under your name, get an invite and run: {lepton} network join INVITE")
     elif len(result.founders) > 1:

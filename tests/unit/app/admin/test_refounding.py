@@ -447,6 +447,18 @@ def test_a_folder_that_knows_only_the_first_founder_does_not_follow_its_word(tmp
     assert f"compare its chain id, {alone.digest.hex()}" in refusal(tmp_path, "bob", file="alone")
 
 
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_following_names_the_old_ledger_only_if_there_is_one(net, has_ledger):
+    refound(net.root, "ada", "bob")
+    if not has_ledger:
+        net.folder("cid").ledger.unlink()
+
+    output = run(net.root / "cid", "network", "refound", net.folder("ada").genesis, "--accept-fork", "--yes")
+
+    assert ("The old ledger" in output, "had no ledger" in output) == (has_ledger, not has_ledger)
+    assert len(list(net.folder("cid").retired.glob("*/genesis.json"))) == 1
+
+
 def test_a_superseded_organisation_key_does_not_count_towards_a_majority(net):
     body = derive_successor(net.genesis.body, net.last.block.header, net.state, ("ada", "bob")).body
     signatures = {org: net.organisation(org).sign(genesis_signing_bytes(body)) for org in ("ada", "bob")}
