@@ -303,7 +303,10 @@ class Jobs:
 
         previous = await self.get(job)
         orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
-        await self._session.require_members(orgs)
+        members = await self._session.require_members(set(orgs) - set(previous["participants"]))
+        if absent := [org for org in orgs if org not in members]:
+            options_to_add = " ".join(f"--without {org}" for org in absent)
+            raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
         folder, say = Folder(self._session.folder), self._session.say
         terms = await run_in_thread(lambda: continued({**previous, "participants": orgs}, folder, rounds, say))
         options = await run_in_thread(lambda: continued_options({**previous, "participants": orgs}, folder, say))
