@@ -5,7 +5,7 @@ import dataclasses
 from typing import Annotated
 
 import typer
-from rich.table import Table
+from rich.table import Column, Table
 from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
@@ -68,7 +68,8 @@ def as_json(snapshot: Snapshot, findings: list[Finding]) -> dict[str, object]:
 
 
 def _print_findings(snapshot: Snapshot, findings: list[Finding]) -> None:
-    table = Table("", "", "finding", "fix", title=f"{snapshot.org}", title_justify="left", show_lines=False)
+    texts = Column("finding", overflow="fold"), Column("fix", overflow="fold")
+    table = Table("", "", *texts, title=f"{snapshot.org}", title_justify="left", show_lines=False)
     area = ""
     for finding in findings:
         mark = Text(finding.severity.name.lower(), _COLOURS[finding.severity])

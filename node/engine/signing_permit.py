@@ -111,7 +111,8 @@ class SigningPermit:
         if self.silence is not None:
             return f"the vote log was lost; to avoid voting twice, voting resumes at height {self.silence.until}{stuck}"
         answered = 0 if self._recovery is None else self._recovery.answered
-        needed = members.quorum - 1
+        # The search never ends without a response, even while the ledger lists a single member.
+        needed = max(1, members.quorum - 1)
         return f"the vote log {self._lost}: {answered} of {needed} required peers have reported their height{stuck}"
 
     def _recovery_advice(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str:

@@ -49,6 +49,10 @@ def test_recovery_is_suggested_when_all_others_wait_for_this_member():
     assert why_silent("ada bob cid", {"bob": 5, "cid": 5}).endswith(RISKY_ADVICE)
 
 
+def test_a_member_that_replays_the_time_of_a_sole_founder_waits_for_one_peer():
+    assert "0 of 1 required peers" in why_silent("bob", {})
+
+
 def test_a_sole_founder_is_told_to_import_the_ledger_first():
     reason = why_silent("ada", {})
 
