@@ -51,7 +51,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "agreement": (None, "Draft and sign data use agreements."),
         "contract": (None, "Write rules that decide data access requests automatically."),
         "approval": (None, "Confirm or discard what waits for a second approver."),
-        "privacy": (None, "Limit what training may reveal about your data."),
+        "privacy": (None, "Limit what training and statistics may reveal about your data."),
     },
     "Monitor": {
         "status": ("status", "Show the ledger height, peers and training progress."),

@@ -30,7 +30,7 @@ def vault(tmp_path):
     ],
 )
 def test_a_recipe_that_parsers_could_read_differently_is_refused(recipe, is_refused):
-    job = SimpleNamespace(terms=SimpleNamespace(recipe=recipe), privacy_cost=None, proposer="east")
+    job = SimpleNamespace(terms=SimpleNamespace(recipe=recipe), privacy_cost=None, proposer="east", study=None)
 
     assert ("cannot be shown as it would be run" in (why_inconsistent(job) or "")) is is_refused
 
