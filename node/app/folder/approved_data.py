@@ -45,6 +45,7 @@ from node.programs.data_folder import DataFolderError
 OPEN_BYTES_MAX = 2 << 30
 """The maximum size of a data set that is decrypted to memory for a job."""
 SPLIT_KEY_BYTES = 32
+_ENDED = ".ended"
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,6 +272,8 @@ class ApprovedRows:
         return next((approval for approval in approvals if approval.org == self._org), None)
 
     def _path(self, job: Digest, approved: Digest | None, what: str = "job") -> Path:
+        if (self._folder.approvals / f"{job.hex()}{_ENDED}").exists():
+            raise LearnerError(f"the approval of this {what} ended when this member followed a refounding")
         selection = read_selection(self._folder.approvals, job, approved)
         match selection:
             case None if what == "study":
@@ -406,6 +409,15 @@ def archive_selection(approvals: Path, job: Digest) -> None:
     selection = _read_selection(approvals, job.hex())
     if selection is not None and (data := fingerprint_of(selection)) is not None:
         (approvals / f"{job.hex()}.json").replace(approvals / f"{_selection_name(job, data)}.json")
+
+
+def end_approvals(approvals: Path) -> None:
+    """Let no job or study read the data selected for it so far, whatever a ledger says. Raises `OSError`.
+
+    A selection is stored before its approval is submitted, and binds neither the chain nor the terms.
+    """
+    for id_ in {path.stem.partition("-")[0] for path in approvals.glob("*.json")}:
+        write_atomically(approvals / f"{id_}{_ENDED}", b"", mode=PRIVATE_MODE)
 
 
 def fingerprint_of(selection: FileCommitment | SelectedDataSet) -> Digest | None:

@@ -77,7 +77,7 @@ def permissions(state: Readable, baseline: Baseline) -> set[str]:
 
 def differences(state: Readable, baseline: Baseline) -> list[str]:
     """What the state allows beyond the baseline, for the operator."""
-    return [*_refunded(state, baseline), *_reopened(state, baseline), *_unexplained(state, baseline)]
+    return [line for check in (_refunded, _overspent, _reopened, _unexplained) for line in check(state, baseline)]
 
 
 def granted_by_rules(state: Readable, baseline: Baseline, frame: Frame) -> set[str]:
@@ -105,6 +105,19 @@ def _refunded(state: Readable, baseline: Baseline) -> Iterator[str]:
     for name, spent in map(astuple, baseline.studies):
         if (kept := account(view(state, training.CONTRACT), _id(name)).spent) < spent:
             yield f"study {name[:8]} keeps only {100 * max(0, kept) // max(1, spent)}% of its privacy spending"
+
+
+def _overspent(state: Readable, baseline: Baseline) -> Iterator[str]:
+    """No call can cause this, since the ledger also rejects a limit below the spending."""
+    for data in sorted(privacy.budgeted(state, baseline.org)):
+        if privacy.remaining(state, data) < 0:
+            yield f"{data} has spent more than its privacy budget"
+    for id_, value in _by_id(state, studies.CONTRACT, "study/"):
+        record = decode(Study, value)
+        if record.state is studies.StudyState.ACTIVE and baseline.org in record.approved:
+            study = studies.study(view(state, studies.CONTRACT), id_)
+            if study is not None and study.privacy is not None and study.spent > study.privacy.limit:
+                yield f"study {id_.hex()[:8]} has spent more than its limit"
 
 
 def _reopened(state: Readable, baseline: Baseline) -> Iterator[str]:

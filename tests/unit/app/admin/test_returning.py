@@ -1,5 +1,6 @@
 """A member follows a successor whose founders may have forged its state."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -8,6 +9,8 @@ from node.app.admin.refounding.following import plan_following
 from node.app.daemon.consent.gate import ConsentGate
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.returned import BaselineCheck
+from node.app.folder.approved_data import ApprovedRows, archive_selection
+from node.app.folder.commitments import SALT_BYTES, commit_data, keep
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import decode, encode
 from node.base.ports import Writes
@@ -17,10 +20,12 @@ from node.ledger import system
 from node.ledger.contracts import access, agreements, privacy, rules, sharing, studies, training
 from node.ledger.contracts.access.types import Ask, Grant, Request, Revoke
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.training.query_charges import Account
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
 from node.ledger.refounding.successor import derive_successor
 from node.ledger.tree import updated
+from node.ml.ports import LearnerError
 from tests.tools.stopped_network import StoppedNetwork
 
 TRIO, FOUNDERS, DATA = ("ada", "bob", "cid"), ("ada", "bob"), "cid/rows"
@@ -148,6 +153,37 @@ def test_a_study_that_is_reset_or_reopened_pauses(net):
 
     assert "keeps only 0%" in gate.why_paused()
     assert gate.why_paused().count("of the old chain is open") == 2
+
+
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_approvals_that_never_reached_the_old_ledger_read_no_rows_on_the_successor(net, has_ledger):
+    folder, (old, archived, new) = net.folder("cid"), (bytes([number]) * 32 for number in (1, 2, 3))
+    (table := folder.root / "rows.csv").write_text("age\n40\n")
+    selection = commit_data(table, table.name, bytes(SALT_BYTES))
+    for id_ in (old, archived):
+        keep(folder.approvals, id_.hex(), selection)
+    archive_selection(folder.approvals, archived)
+    if not has_ledger:
+        folder.ledger.unlink()
+    follow(net)
+    keep(folder.approvals, new.hex(), selection)
+    rows = ApprovedRows("cid", folder, MemoryState(), None, None)
+
+    for reading in (rows.path(old), *(rows.study_table(id_, selection.commitment) for id_ in (old, archived))):
+        with pytest.raises(LearnerError, match="ended when this member followed"):
+            asyncio.run(reading)
+    assert asyncio.run(rows.path(new)) == table
+
+
+@pytest.mark.parametrize(("spent", "is_paused"), [(1_000, False), (1_001, True)])
+def test_spending_beyond_a_budget_or_a_studys_limit_pauses(net, spent, is_paused):
+    ((key, record),) = net.state.scan(b"studies/study/")
+    ((account, _),) = net.state.scan(b"training/account/")
+    _, gate = follow(net)
+    forge(net, {b"privacy/spent/cid/rows": encode(spent), key: record, account: encode(Account(spent))})
+
+    assert ("cid/rows has spent more than its privacy budget" in gate.why_paused()) == is_paused
+    assert ("has spent more than its limit" in gate.why_paused()) == is_paused
 
 
 def test_a_revocation_that_the_successor_lacks_pauses_until_it_is_repeated(net):
