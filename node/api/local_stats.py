@@ -1,6 +1,7 @@
 """Statistical queries on a local file, with the arithmetic of a study and none of its disclosure rules."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -15,7 +16,9 @@ from node.analytics.data.private_reading import read_private
 from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.registry import private_procedure_for
+from node.analytics.private.regression.glm import defined_rows
 from node.analytics.queries.local import run_locally
+from node.analytics.queries.registry import procedure_for
 from node.analytics.reports.build import build_report
 from node.analytics.spec.derived import parse_definitions
 from node.analytics.spec.descriptive import Table1
@@ -24,6 +27,7 @@ from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE, Cohort, NumericColumn, Plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
+from node.analytics.sums.frame import Frame
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data, is_data_set
 from node.api.queries import Queries
@@ -149,7 +153,10 @@ class LocalStats(Queries):
         plan, name = with_cohort(plan, None, base.where, [*base.complete, *incomplete])
         analysis = Analysis(plan, query.model_copy(update={"cohort": name}), sites, is_protected=False)
         analysis.check_names()
-        result = run_locally(analysis, [select_cohort(plan, analysis.query, rows.frame, name=sites[0])], rules=False)
+        frame = select_cohort(plan, analysis.query, rows.frame, name=sites[0])
+        if private:
+            frame, left_out = _without_undefined(analysis, frame)
+        result = run_locally(analysis, [frame], rules=False)
         notes = (
             *left_out,
             *(note.removeprefix("WARNING: ") for note in rows.notes),
@@ -195,6 +202,22 @@ class LocalStats(Queries):
             fields = {"cuts": cut_points(values, 1), "boundary_knots": value_range(values), "exposure": True}
             columns[name] = columns[name].model_copy(update=fields)
         return plan.model_copy(update={"columns": columns})
+
+
+def _without_undefined(analysis: Analysis, frame: Frame) -> tuple[Frame, Sequence[str]]:
+    """The rows that a private model can use, and a note on the others. If it can use none, the fit explains why."""
+    if not isinstance(analysis.query, Glm):
+        return frame, ()
+    # The procedure checks the formula, and its plan has a column for each expression.
+    kept = frame.take(np.flatnonzero(defined_rows(procedure_for(analysis).analysis, analysis.query, frame)))
+    if kept.rows in (0, frame.rows):
+        return frame, ()
+    count = frame.rows - kept.rows
+    note = (
+        f"Left out {count:,} of {frame.rows:,} rows, in which a term or the outcome is undefined, such as log(0). The "
+        "study leaves them out too, unless clipping to a column's range makes them defined."
+    )
+    return replace(kept, excluded=frame.excluded + count, exclusions=frame.exclusions), (note,)
 
 
 def _why_rejected(plan: Plan, request: QueryRequest) -> list[str]:

@@ -109,7 +109,7 @@ class PrivateComputation:
         """
         assert frame is not None, "a private study has no vetoes"
         assert veto is None
-        unit = self._analysis.plan.unit
+        unit, frame = self._analysis.plan.unit, self.procedure.usable(frame)
         steps = np.concatenate([each.release(frame, unit, self._noise) for each in self.pending(state)])
         low = (1 << LIMB_BITS) - 1
         words = np.concatenate([steps & low, steps >> LIMB_BITS & low, steps >> 2 * LIMB_BITS]).astype(np.int32)

@@ -88,6 +88,10 @@ class PrivateProcedure(ABC):
     def forecast(self, units: int) -> list[Forecast]:
         """The precision to expect with this many rows or persons, from public values only."""
 
+    def usable(self, frame: Frame) -> Frame:
+        """The selected rows that enter the sums. It must not raise, and must judge each row by that row alone."""
+        return frame
+
     def noise_sd(self, norm: float, share: float) -> float:
         """The `NoisyTotal.sd` of a sum with this norm and share."""
         return norm * noise_multiplier(self.analysis.query.cost, len(self.analysis.sites)) / float(np.sqrt(share))

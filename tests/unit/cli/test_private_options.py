@@ -75,6 +75,20 @@ def test_a_rehearsal_reads_invalid_cells_as_missing_and_says_that_it_does_not_we
     assert not any(advice in done.output for advice in ("--omit", "amend --data"))
 
 
+@pytest.mark.parametrize("formula", ["days ~ log(age)", "log(age) ~ days", "days ~ I(1 / age)"])
+def test_a_rehearsal_leaves_out_undefined_rows_and_counts_them(tmp_path, stats, formula):
+    def fit(*others):
+        rows = [f"{20 + at},{at * at % 17},F,0" for at in range(30)]
+        (tmp_path / "rows.csv").write_text("\n".join(["age,days,sex,disease", *others, *rows]))
+        return json.loads(stats("glm", formula, "--json").stdout)
+
+    found, expected = fit("0,3,F,0", "0,4,M,1", ",5,M,1"), fit()
+
+    assert (found["rows"], found["excluded"], found["terms"]) == (30, 3, expected["terms"])
+    assert "Left out 2 of 32 rows" in " ".join(found["warnings"])
+    assert "Left out" not in " ".join(expected["warnings"])
+
+
 def test_a_private_study_lists_only_the_queries_that_it_answers(study):
     assert set(read_study_file(study).queries) == {"count", "table1", "crosstab", "histogram", "glm", "km"}
 

@@ -39,7 +39,7 @@ FROZEN = {
     "format1/**/*.py": "054e5e49bad27df513efb0eac018b538172f0188eaa9158acd4f6f2ca2cc92fe",
     "format2.py": "f809a9b95b783b256cf823ef2136e848f31abdf2c53c7e78f45b990ed7c91f7b",
     "format3.py": "2faa80baa402be4b7b7641b2ab2a08f85292200cae1abc8e1c390e8645926ea4",
-    "format4/**/*.py": "dd1b99bf3c471a99d04092c55cad94c93ee414fb5e207885f6382d49bdbe3a36",
+    "format4/**/*.py": "fcc05a207a5bb68436d848a6903b8ac00b44f210ba655589484bfa59d267a290",
 }
 QUERY = KaplanMeier(time="days", event="died", by="sex")
 

@@ -178,7 +178,7 @@ class Point:
         return NoisySum(self.model.size, 1.0, self.model.part(PULL) + extra, contributions)
 
     def lost_weight(self) -> NoisySum:
-        """The sum of 1 - w. A row in which the model is undefined has no weight."""
+        """The sum of 1 - w. A row whose terms overflow has no weight."""
         return NoisySum(
             1, 1.0, self.model.part(WEIGHTS), lambda frame: 1 - np.nan_to_num(self._rows(frame)[1])[:, None]
         )

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.procedure import Forecast, PrivateProcedure, Steps
@@ -76,6 +77,11 @@ class PrivateGlm(PrivateProcedure):
     @property
     def lengths(self) -> tuple[int, ...]:
         return (*self._scaling.lengths, *self._model.lengths)
+
+    def usable(self, frame: Frame) -> Frame:
+        """Leaving rows out before the sums keeps them out of the count, the scaling and each person's mean."""
+        is_kept = defined_rows(self.analysis, self._query, self._clip(frame))
+        return frame if is_kept.all() else frame.take(np.flatnonzero(is_kept))
 
     def steps(self) -> Steps[Result]:
         model, summary = self._model, (yield from self._scaling.steps())
@@ -168,6 +174,16 @@ class PrivateGlm(PrivateProcedure):
                 for label, at in chosen.items()
             ]
         return result
+
+
+def defined_rows(analysis: Analysis, query: Glm, frame: Frame) -> NDArray[np.bool_]:
+    """The rows in which the outcome and every term have a finite value."""
+    is_defined = np.ones(frame.rows, np.bool_)
+    with np.errstate(all="ignore"):
+        for variable in (query.response, *query.variables):
+            if variable.transform in ("log", "sqrt") or variable.column in frame.numbers:
+                is_defined &= np.isfinite(base_values(analysis, variable, frame))
+    return is_defined
 
 
 def _estimate(found: Fit, direction: Array) -> Result:

@@ -8,6 +8,7 @@ from scipy import stats
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.registry import private_procedure_for
+from node.analytics.reports.format4.private.estimates import noisy_count_cell
 from node.analytics.reports.format4.render.svg import as_svg
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.plan import EPSILON_MAX
@@ -360,3 +361,8 @@ def test_the_benchmark_compares_every_kind_of_query_with_the_pooled_result():
     assert sum(SHARES.values()) == pytest.approx(1)
     assert np.sqrt(np.mean([each.error**2 for each in outcomes])) < 1
     assert np.mean([each.is_covered for each in outcomes]) > 0.8
+
+
+@pytest.mark.parametrize(("sd", "text"), [(0.01, "62 ± 1"), (0.6, "62 ± 2"), (3.5, "62 ± 7")])
+def test_the_margin_of_a_count_is_rounded_up(sd, text):
+    assert noisy_count_cell(61.6, sd).text == text

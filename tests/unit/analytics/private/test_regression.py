@@ -140,6 +140,41 @@ def test_values_are_clipped_to_their_range_and_undefined_rows_left_out():
     assert ("Left out", "any rows in which log(income) is undefined") in report.facts
 
 
+@pytest.mark.parametrize("unit", [None, "id"])
+@pytest.mark.parametrize(
+    ("formula", "family", "column", "value"),
+    [
+        ("disease ~ age + log(income)", "binomial", "income", -5),
+        ("log(income) ~ age", "gaussian", "income", 0),
+        ("age ~ sex * sqrt(cost)", "gaussian", "cost", -1),
+        ("age ~ I(1 / income)", "gaussian", "income", 0),
+    ],
+)
+def test_undefined_rows_count_as_if_they_were_absent(formula, family, column, value, unit):
+    """The first 200 persons have no defined row, and the others have two of their four."""
+    rows, at = registry(np.random.default_rng(22), 2400), np.arange(2400)
+    kept = (at >= 800) & (at % 2 == 0)
+    rows |= {"id": (at // 4).astype(float), column: np.where(kept, np.abs(rows[column]), value)}
+    analysis = replace(model(formula, family, epsilon=1000, share=1, unit=unit), sites=("east",))
+
+    found, expected = (
+        private_report(analysis, each, np.random.default_rng(0).standard_normal)
+        for each in (rows, {name: each[kept] for name, each in rows.items()})
+    )
+
+    assert found.json == expected.json
+    assert found.json["nobs"] == pytest.approx(400 if unit else 800, abs=2)
+    assert found.json["mean_weight"] > 0.9
+
+
+def test_a_value_that_its_range_makes_defined_is_used():
+    rows = registry(np.random.default_rng(23), 1000)
+    rows["income"][:300] = 0
+    analysis = model("age ~ log(income)", epsilon=1000, share=1, columns=COLUMNS | {"income": numeric(1, 1e8)})
+
+    assert private_report(analysis, rows, np.zeros).json["nobs"] == 1000
+
+
 @pytest.mark.parametrize(
     ("outcome", "family", "unit"),
     [

@@ -78,9 +78,14 @@ def whole(count: float) -> int:
     return max(round(stable(count)), 0)
 
 
+def margin(size: float) -> int:
+    """A margin for a count, rounded up so that noise never appears as 0."""
+    return max(math.ceil(stable(size)), 1)
+
+
 def noisy_count_cell(count: float, sd: float) -> Cell:
     """A count with the 95% margin of its noise."""
-    return Cell(whole(count), f"{whole(count):,} ± {whole(Z_95 * sd):,}")
+    return Cell(whole(count), f"{whole(count):,} ± {margin(Z_95 * sd):,}")
 
 
 def count_facts(analysis: Analysis) -> tuple[tuple[str, str], ...]:

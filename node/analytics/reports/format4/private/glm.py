@@ -136,8 +136,8 @@ def _warnings(result: Result, estimates: list[Result]) -> Iterator[str]:
         )
     if result["mean_weight"] is not None and stable(result["mean_weight"]) < _LOW_WEIGHT:
         yield (
-            "Much of the rows' weight was lost, so the fit may describe only some of them. The causes are extreme or "
-            "undefined values, an outcome that is almost determined, and too little budget for this many terms."
+            "Much of the rows' weight was lost, so the fit may describe only some of them. The causes are extreme "
+            "values, an outcome that is almost determined, and too little budget for this many terms."
         )
 
 

@@ -33,7 +33,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     facts = (
         *estimates.count_facts(analysis),
         noise_fact(each.noise_share for each in every),
-        ("Figure", f"Bars include noise, so one below {estimates.whole(2 * sd):,} may be empty. {OPEN_NOTE}"),
+        ("Figure", f"Bars include noise, so one below {estimates.margin(2 * sd):,} may be empty. {OPEN_NOTE}"),
     )
     warnings = list(noise_warnings(each.noise_share for each in every))
     if any(each.value is None for each in every):
