@@ -1,6 +1,6 @@
 """Derives a successor's genesis and first block from the old chain's last state and the names of the founders.
 
-Nothing else enters them, so whoever starts a refounding can choose nothing that the others don't recompute.
+The derivation is deterministic and has no other input, so every founder can recompute and verify them.
 """
 
 from collections.abc import Collection, Sequence
