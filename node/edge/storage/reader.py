@@ -5,8 +5,8 @@ Reads are synchronous: one takes microseconds, while a hop to another thread wou
 
 import os
 import sqlite3
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -41,7 +41,8 @@ class SqliteReader:
         """
         self._path = path
         self._top_levels: TopLevels | None = None
-        self._is_begun = False
+        self._writer: sqlite3.Connection | None = None
+        self._call_soon: Callable[[Callable[[], None]], object] | None = None
         self._base: Height | None = None
         if not path.is_file():
             raise StoreMissing(f"there is no database at {path}: start the member once, or check the folder")
@@ -67,7 +68,7 @@ class SqliteReader:
             immutable = (
                 frozen and not os.access(path.parent, os.W_OK) and not path.with_name(f"{path.name}-wal").exists()
             )
-            self._own = self._connection = sqlite3.connect(
+            self._own = sqlite3.connect(
                 f"{path.absolute().as_uri()}?mode=ro{'&immutable=1' if immutable else ''}",
                 uri=True,
                 timeout=WAIT_S,
@@ -116,15 +117,29 @@ class SqliteReader:
         other connections. `base` is the result of `base()` if it is known: it is needed after every block, and rarely
         changes.
         """
-        self._connection = writer
-        self._is_begun = True
-        self._base = base
+        self._release_snapshot()
+        self._writer, self._call_soon, self._base = writer, None, base
 
-    def end(self) -> Height | None:
-        """Read through the reader's own connection again. Returns the cached result of `base()`, if any."""
-        self._connection = self._own
-        base, self._is_begun, self._base = self._base, False, None
+    def end(self, call_soon: Callable[[Callable[[], None]], object] | None = None) -> Height | None:
+        """Read through the reader's own connection again. Returns the cached result of `base()`, if any.
+
+        Pass the event loop's `call_soon` if another thread writes meanwhile. All reads until the loop's next turn then
+        share one snapshot, so that none sees a part of a block. A longer one would keep the WAL from being reset.
+        """
+        base, self._writer, self._call_soon, self._base = self._base, None, call_soon, None
         return base
+
+    @property
+    def _connection(self) -> sqlite3.Connection:
+        if self._call_soon is not None and not self._own.in_transaction:
+            self._own.execute("BEGIN")
+            self._call_soon(self._release_snapshot)
+        return self._writer or self._own
+
+    def _release_snapshot(self) -> None:
+        # If the connection is closed or broken, the next read reports it.
+        with suppress(*_SQLITE_ERRORS):
+            self._own.commit()
 
     def replaced(self, top_levels: TopLevels) -> None:
         """Install the top-level cache of a state that replaced the old one."""
@@ -150,7 +165,7 @@ class SqliteReader:
         if len(rows) != 1 or not isinstance(rows[0][0], int) or rows[0][0] < 1:
             raise self._damaged("its base height is missing or invalid")
         base = Height(rows[0][0])
-        if self._is_begun:
+        if self._writer is not None:
             self._base = base
         return base
 

@@ -193,7 +193,7 @@ class SqliteStore:
     ) -> None:
         async with self._writing:
             self._writer.end_batch()
-            base = self._reader.end()
+            base = self._reader.end(asyncio.get_running_loop().call_soon)
             try:
                 await self._writer.write(statements, durable=durable)
                 done()

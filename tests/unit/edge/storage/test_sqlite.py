@@ -5,6 +5,7 @@ import os
 import sqlite3
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from node.edge.storage import sqlite as sqlite_module
 from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, StoreMissing
 from node.edge.storage.reader import SqliteReader
 from node.edge.storage.sqlite import SqliteStore
+from node.edge.storage.writer import LOG_BLOCKS
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.sharing import Register, data_set
 from node.ledger.errors import ChainBroken
@@ -77,6 +79,34 @@ async def test_a_block_is_read_through_the_connection_that_wrote_it(written: tup
     store._writer.here.set_trace_callback(asked.append)
     assert store.chain.height() == BLOCKS + 1
     assert asked
+
+
+async def test_reads_in_one_turn_of_the_event_loop_do_not_straddle_a_commit(written):
+    store, chain = written
+    loop, is_writing = asyncio.get_running_loop(), asyncio.Event()
+    may_commit, has_committed = threading.Event(), threading.Event()
+
+    def pause(statement):
+        if statement == "BEGIN IMMEDIATE":
+            loop.call_soon_threadsafe(is_writing.set)
+            may_commit.wait(60)
+        elif statement == "PRAGMA wal_checkpoint":
+            has_committed.set()
+
+    store._writer.here.set_trace_callback(pause)
+    store._writer._logged = LOG_BLOCKS - 1
+    writing = asyncio.create_task(write(store, chain))
+    await is_writing.wait()
+
+    before = list(store.state.scan(b""))
+    may_commit.set()
+    assert has_committed.wait(60)
+    after = list(store.state.scan(b""))
+    await writing
+
+    assert after == before
+    assert list(store.state.scan(b"")) != before
+    assert not store.state._own.in_transaction
 
 
 async def test_what_the_disk_refuses_is_not_there_wherever_it_was_written(
