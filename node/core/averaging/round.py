@@ -18,6 +18,7 @@ Rules:
 - If it has lost its committed update or may no longer send it, it reports itself late too, and never makes a second.
 - A backup reducer recomputes a sum that cannot be fetched, from the same contributors.
 - Training for the next round starts once this member has the new model, even if the current round is still closing.
+  The model is reported only once it is synced to disk.
 - Transactions are resubmitted with exponential backoff until they appear on the ledger.
 - In an exact job, nobody is reported late or missing. A member that cannot contribute leaves, which ends the job.
 
@@ -211,7 +212,7 @@ class AveragingRound:
 
     def _have_at(self, job: JobView, record: Record) -> int | None:
         """When to submit `have` for the closing round; None if it is not needed."""
-        closing = None if self._view is None else self._view.closing
+        closing = None if self._view is None or not self._view.is_base_synced else self._view.closing
         if closing is None or any(report.org == self._org for report in closing.haves):
             return None
         work = Train(record.training_round, record.base)

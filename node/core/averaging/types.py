@@ -185,6 +185,8 @@ class LedgerView:
     closing: TrainingRound | None = None
     """The previous round, while it is closing. `round` is then the one that this member expects to open next."""
     own: InputStatus = InputStatus.USABLE
+    is_base_synced: bool = True
+    """False while the closing round's model is still being written here. It must not be reported until then."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,8 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from node.base.machine import start_writeback, sync_file
+from node.base.machine import sync_file
+from node.edge.storage.direct import write_parts
 from node.edge.storage.errors import FileDamaged, FileMissing
 
 _DRAFT = re.compile(r"\..+\.[0-9a-f]{12}")
@@ -15,7 +16,6 @@ _DRAFT = re.compile(r"\..+\.[0-9a-f]{12}")
 PRIVATE_MODE = 0o600
 PUBLIC_MODE = 0o644
 FOLDER_MODE = 0o700
-WRITEBACK_BYTES = 8 << 20
 
 
 class Files:
@@ -86,18 +86,16 @@ def write_parts_atomically(
     parts: Iterable[bytes | memoryview],
     *,
     mode: int,
+    cached: bool = False,
     on_written: Callable[[os.stat_result], None] = lambda status: None,
 ) -> None:
-    """Like `write_atomically`, for content that is not in memory as a whole. `on_written` precedes the rename."""
+    """Like `write_atomically`, for content that is not in memory as a whole. `on_written` precedes the rename.
+
+    A large file bypasses the page cache, unless it should stay `cached` because it is read again soon.
+    """
 
     def write(draft: Path, descriptor: int) -> None:
-        with open(descriptor, "wb", closefd=False) as file:
-            pending = 0
-            for part in parts:
-                pending += file.write(part)
-                if pending >= WRITEBACK_BYTES:
-                    start_writeback(descriptor)
-                    pending = 0
+        write_parts(descriptor, parts, cached=cached)
         on_written(os.fstat(descriptor))
 
     os.close(replace_atomically(path, b"", mode=mode, prepare=write))

@@ -18,7 +18,7 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
 from node.engine.training.step import REFUSED_MS, Services, Step, leaves_request, root_of
-from node.engine.training.threads import return_freed_memory, to_thread_if_large
+from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import Ending, sums_of
 from node.ledger.contracts.training.ranges import by_span
 
@@ -68,8 +68,6 @@ class AllReduce:
             inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
             weights = self._weights(step, work.contributors)
             size = len(inputs) * layout.update_bytes(*span)
-            # Memory peaks here, with this member's update, all inputs and their sum.
-            await return_freed_memory(step.job.length)
             async with Heartbeat("summing", step.watch, self._services.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
                 if step.job.waits:
@@ -101,7 +99,10 @@ class AllReduce:
     async def make_model(
         self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None
     ) -> Digest | FinalState:
-        """Advance the base model by the sum, and store the result. Secure jobs need an `unmasker`."""
+        """Advance the base model by the sum, and store the result. Secure jobs need an `unmasker`.
+
+        The caller must await `step.running.write`, if there is one.
+        """
         data = step.running.data
         data.release_inputs(step.record.candidates)
         results = [data.result(entry.start, entry.stop, entry.root) for entry in sums_of(step.record)]
@@ -109,12 +110,11 @@ class AllReduce:
         earlier = await self._models.history(step, base)
         held = [result for result in results if result is not None]
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
-        await return_freed_memory(step.job.length)
         algorithm = self._services.algorithm(step.job)
         async with self._services.making_model("computing the model", step):
             await algorithm.before_advance(base.state)
             model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
-        self._models.latest[step.job.id] = model
+        self._models.latest[step.job.id], step.running.write = model, model.write
         ending = model.state.ending
         return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)
 

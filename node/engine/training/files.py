@@ -31,6 +31,7 @@ from node.edge.storage.files import (
 )
 from node.engine.training.records import read_record, record
 from node.engine.training.updates import OwnUpdate, open_update, write_update
+from node.engine.training.write_behind import PendingWrite, write_behind
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts.training import LeafHash
 from node.ml.metrics import Evaluation
@@ -45,9 +46,8 @@ _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
 _LOSSES_FILE = "losses.csv"
-_SLICE_BYTES = 256 << 10
-"""A model is hashed and written in slices, so that the disk works meanwhile. A slice stays in the CPU cache between the
-two, and Linux took up to four times as much CPU time for larger writes."""
+_SLICE_BYTES = 1 << 20
+"""A model is hashed and written in slices, so that the disk works meanwhile."""
 
 DISK_ATTEMPTS = 3
 """A disk error is reported to the operator after this many attempts."""
@@ -63,6 +63,25 @@ class Derived:
     candidates: tuple[OrgId, ...]
     preprocessing: Digest
     model: Digest
+
+
+class _Hashed:
+    """Iterates once over a file's parts in slices, and hashes them on the way."""
+
+    def __init__(self, parts: Iterable[Buffer]) -> None:
+        self._parts = parts
+        self._state = hashlib.sha256()
+
+    def __iter__(self) -> Iterator[memoryview]:
+        for part in self._parts:
+            for at in range(0, len(part), _SLICE_BYTES):
+                piece = memoryview(part)[at : at + _SLICE_BYTES]
+                self._state.update(piece)
+                yield piece
+
+    @property
+    def digest(self) -> Digest:
+        return Digest(self._state.digest())
 
 
 class TrainingFiles:
@@ -109,31 +128,32 @@ class TrainingFiles:
 
     def write_model(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
-        digest = self._write(self.path(job, training_round), parts, PUBLIC_MODE)
-        _tombstone(self.path(job, training_round)).unlink(missing_ok=True)
-        return digest
+        hashed = _Hashed(parts)
+        self._write_model(self.path(job, training_round), hashed, False, hashed)
+        return hashed.digest
+
+    def begin_model(self, job: Digest, training_round: int, parts: Iterable[Buffer], *, cached: bool) -> PendingWrite:
+        """Like `write_model`, but returns once the parts are hashed. `cached` is for a file that is read again soon."""
+        hashed = _Hashed(parts)
+        future = write_behind(partial(self._write_model, self.path(job, training_round), hashed, cached), hashed)
+        return PendingWrite(hashed.digest, future)
+
+    def _write_model(self, path: Path, hashed: _Hashed, cached: bool, slices: Iterable[memoryview]) -> None:
+        self._write(path, slices, hashed, PUBLIC_MODE, cached=cached)
+        _tombstone(path).unlink(missing_ok=True)
 
     def write_optimizer(self, job: Digest, training_round: int, file: Buffer) -> None:
         """Write and fsync the server optimizer's state after a round. Raises `OSError`."""
-        self._write(self.optimizer_path(job, training_round), [file], PRIVATE_MODE)
+        hashed = _Hashed([file])
+        self._write(self.optimizer_path(job, training_round), hashed, hashed, PRIVATE_MODE, cached=True)
 
-    def _write(self, path: Path, parts: Iterable[Buffer], mode: int) -> Digest:
-        state = hashlib.sha256()
-
-        def hashed() -> Iterator[memoryview]:
-            for part in parts:
-                for at in range(0, len(part), _SLICE_BYTES):
-                    piece = memoryview(part)[at : at + _SLICE_BYTES]
-                    state.update(piece)
-                    yield piece
-
+    def _write(self, path: Path, slices: Iterable[memoryview], hashed: _Hashed, mode: int, *, cached: bool) -> None:
         def remember(status: os.stat_result) -> None:
             # Whoever saw the new file before its digest would hash it again.
-            self._digests[path] = (status.st_mtime_ns, status.st_size, Digest(state.digest()))
+            self._digests[path] = (status.st_mtime_ns, status.st_size, hashed.digest)
 
         make_private_folder(path.parent)
-        write_parts_atomically(path, hashed(), mode=mode, on_written=remember)
-        return Digest(state.digest())
+        write_parts_atomically(path, slices, mode=mode, cached=cached, on_written=remember)
 
     def write_state(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Encrypt and store an exact job's intermediate state, and return its SHA-256. Raises `OSError`."""
@@ -263,7 +283,8 @@ class TrainingFiles:
             # A slower member may still be computing the previous round's model.
             if number < training_round - 2 and number != best:
                 self._delete(path)
-        prune_local(self._folder(job), (number for number, _ in self._rounds(job)))
+        # The previous round's model may not be on disk yet.
+        prune_local(self._folder(job), (training_round - 1, *(number for number, _ in self._rounds(job))))
 
     def forget_inputs(self, job: Digest, before: int | None = None) -> None:
         """Delete the encrypted inputs of the rounds before this one, or of all rounds."""

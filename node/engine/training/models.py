@@ -24,6 +24,7 @@ from node.engine.training.optimizer_states import stored_state
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step, model_download
+from node.engine.training.write_behind import BEHIND_BYTES_MIN, PendingWrite
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
@@ -42,6 +43,8 @@ class Model:
 
     digest: Digest
     state: State
+    write: PendingWrite | None = None
+    """None if the file was synced before this object existed. Otherwise, await it before reporting the digest."""
 
 
 class Models:
@@ -76,7 +79,8 @@ class Models:
         return model, self._services.algorithm(job).layout(model.state)
 
     def _has(self, job: Digest, digest: Digest) -> bool:
-        return job in self.latest and self.latest[job].digest == digest
+        model = self.latest.get(job)
+        return model is not None and model.digest == digest and not (model.write and model.write.has_failed)
 
     async def history(self, step: Step, base: Model) -> Path | None:
         """What `advance` needs of earlier rounds: the server optimizer's state, or the model before the base."""
@@ -175,10 +179,18 @@ class Models:
         return Model(digest, state)
 
     def write(self, job: JobView, training_round: int, state: State, parts: Iterable[Buffer] | None = None) -> Model:
-        """Store a state that this member computes. `parts` are those of `advance_in_parts`. Blocking."""
+        """Store a state that this member computes. Blocking.
+
+        `parts` are those of `advance_in_parts`. With them, a large model may still be on its way to the disk.
+        """
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
-        return Model(write(job.id, training_round, chain([state.header], body)), replace(state, optimizer=None))
+        file, kept = chain([state.header], body), replace(state, optimizer=None)
+        if parts is None or job.exact or len(state.body) < BEHIND_BYTES_MIN:
+            return Model(write(job.id, training_round, file), kept)
+        is_read_again = self._services.algorithm(job).uses_previous_state
+        pending = store.begin_model(job.id, training_round, file, cached=is_read_again)
+        return Model(pending.digest, kept, pending)

@@ -9,6 +9,7 @@ from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
 from node.engine.training.files import TrainingFiles
 from node.engine.training.pieces import LeavesPiece
+from node.engine.training.write_behind import PendingWrite
 from node.ledger.contracts.training import LeafHash
 
 
@@ -86,14 +87,12 @@ class RoundData:
         self.inputs = {key: chunks for key, chunks in self.inputs.items() if key[1:] not in summed}
         self.downloads, self._own = {}, None
 
-    def release(self) -> bool:
-        """Make room for the next round, once this one is closed and its model stored. Returns whether it freed sums.
+    def release(self) -> None:
+        """Make room for the next round, once this one is closed and its model stored.
 
         Slower members fetch each sum from its reducer, or else the model file.
         """
-        had_sums = bool(self.fetched)
         self.inputs, self.downloads, self.fetched, self._own = {}, {}, {}, None
-        return had_sums
 
     def _load(self) -> CommittedUpdate | None:
         own = self._store.update(self.job, self.training_round, self._leaf, self._leaf_hash)
@@ -112,7 +111,9 @@ class RunningRound:
     applied: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the new model is on disk."""
     model: Digest | None = None
-    """The digest of the model that this member last computed for this round."""
+    """The digest of the model that this member last stored for this round."""
+    write: PendingWrite | None = None
+    """The file of a newer model than that, while it is written and synced."""
     has_rejoined: bool = False
     """Whether this member has submitted `present` during this round."""
     progress_ms: int = 0

@@ -55,7 +55,6 @@ from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.sitting_out import input_status, why_sitting_out
 from node.engine.training.step import Services, Step
-from node.engine.training.threads import return_freed_memory
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import (
     CONTRACT,
@@ -119,14 +118,19 @@ class Rounds:
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
         self._rejoining: set[Digest] = set()
         """The jobs for which a `present` transaction is due."""
+        self._followed: tuple[Mapping[Digest, JobView], Collection[Digest]] = ({}, ())
+        self._is_outdated = False
+        """Whether a model's write has begun or ended since `follow_ledger` last ran, with `_followed`."""
 
     @property
     def has_input(self) -> bool:
         """Whether `process` has inputs to handle."""
-        return bool(self._inbox)
+        return bool(self._inbox) or self._is_outdated
 
     def process(self, now_ms: int) -> None:
         """Handle all waiting inputs, then the timeouts that are due."""
+        if self._is_outdated:
+            self.follow_ledger(*self._followed)
         while self._inbox:
             self._step(*self._inbox.popleft())
         for key, running in list(self._running.items()):
@@ -167,9 +171,11 @@ class Rounds:
         for key in tuple(self._running):
             self._close(key)
         self._inbox.clear()
+        self._followed = ({}, ())
 
     def follow_ledger(self, jobs: Mapping[Digest, JobView], scheduled: Collection[Digest]) -> None:
         """Start the scheduled jobs' rounds, give each running one its record on the ledger, and close finished ones."""
+        self._followed, self._is_outdated = (jobs, scheduled), False
         wanted: dict[RoundKey, LedgerView] = {}
         worked_on = [jobs[id_] for id_ in scheduled if id_ in jobs]
         for current in worked_on:
@@ -212,8 +218,8 @@ class Rounds:
             self._report.on_round_error(*key, why)
         running.view = ledger_view
         self._step(key, ledger_view)
-        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set() and running.data.release():
-            self._tasks.spawn(key[0], return_freed_memory, ledger_view.job.length)
+        if ledger_view.round.phase is Phase.CLOSED and running.applied.is_set():
+            running.data.release()
 
     def _input_status(self, running: RunningRound, ledger_view: LedgerView) -> InputStatus:
         return input_status(self._services.org, ledger_view, running.data.own_input)
@@ -237,13 +243,13 @@ class Rounds:
     def _expected(self, current: JobView) -> LedgerView | None:
         """The expected next round, which this member trains for while the others finish the current one."""
         running = self._running.get((current.id, current.training_round))
-        if running is None or running.model is None:
+        if running is None or (model := running.write.digest if running.write else running.model) is None:
             return None
-        expected = follows(self._services.org, current, running.model)
+        expected = follows(self._services.org, current, model)
         if expected is None:
             return None
-        job = replace(current, training_round=expected.training_round, model=running.model, current=expected)
-        return LedgerView(job, expected, closing=current.current)
+        job = replace(current, training_round=expected.training_round, model=model, current=expected)
+        return LedgerView(job, expected, closing=current.current, is_base_synced=running.write is None)
 
     def _is_round_needed(self, job_view: JobView, number: int, worked_on: list[JobView]) -> bool:
         if job_view.id in self._abandoned:
@@ -319,6 +325,7 @@ class Rounds:
         for attempt in count(1):
             try:
                 outcome = await self._dispatcher.perform(step, previous)
+                await self._finish_write(step)
                 break
             except (LearnerError, RuleError) as error:
                 self._fail_work(step.job, key, step.work, str(error), is_lost=isinstance(error, StateLostError))
@@ -346,6 +353,23 @@ class Rounds:
             self._notify_scheduler(ModelHeld(key[0], Digest(outcome)))
         self._put(key, WorkDone(step.work, outcome))
         self._on_work_done()
+
+    async def _finish_write(self, step: Step) -> None:
+        """Let the next round train while this work's model is written. The work is done only once that is synced."""
+        if not isinstance(step.work, MakeModel) or (write := step.running.write) is None:
+            return
+        self._outdate()
+        try:
+            async with self._services.making_model("storing the model", step):
+                await write.synced()
+        finally:
+            if step.running.write is write:
+                step.running.write = None
+            self._outdate()
+
+    def _outdate(self) -> None:
+        self._is_outdated = True
+        self._wake()
 
     def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str, *, is_lost: bool = False) -> None:
         # An exact job has nobody to do this work instead. The round itself reports a failure to train or prepare.

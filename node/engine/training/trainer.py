@@ -12,7 +12,7 @@ from node.core.scheduling import retry_after_ms
 from node.engine.training.algorithms.interface import State
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
-from node.engine.training.models import Models
+from node.engine.training.models import Model, Models
 from node.engine.training.report import Report
 from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
@@ -104,6 +104,7 @@ class Trainer:
         if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
         contribution = await self._contribute_with_retries(base.state, site)
+        await self._until_synced(step, base)
         weight = algorithm.weight(self._services.org)
         async with Heartbeat("storing its update", step.watch, self._services.clock):
             own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
@@ -148,7 +149,14 @@ class Trainer:
         evaluation = await self._services.algorithm(job).evaluate(model.state, site)
         if evaluation is not None:
             await site.record_metrics(evaluation)
+        await self._until_synced(step, model)
         return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, self._services.algorithm(job).published_score(evaluation))
+
+    async def _until_synced(self, step: Step, base: Model) -> None:
+        """A commitment names its base, and so reports that this member has that model on disk."""
+        if base.write is not None:
+            async with Heartbeat("storing the model", step.watch, self._services.clock):
+                await base.write.synced()
 
     def _site(self, step: Step) -> LocalSite:
         seed = self._services.entropy.bytes(SEED_BYTES)
