@@ -176,7 +176,7 @@ def verify_card(
         participants=terms.participants,
         confirmed_by=tuple(record.confirmed_by),
         model=record.result.model.hex(),
-        model_round=record.result.training_round,
+        model_round=record.chained_sums or record.result.training_round,
         model_checked=model is not None,
         height=header.height,
         time_ms=header.time_ms,

@@ -124,11 +124,13 @@ def _protections(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
 
 def _terms(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     proposed, participants = record.proposed, ", ".join(record.proposed.terms.participants)
-    sums = f"{record.result.training_round:,} exact sums over all participants, of up to {proposed.terms.rounds:,}"
+    count = record.chained_sums or record.result.training_round
+    sums = f"{count:,} exact sums over all participants, of up to {proposed.terms.rounds:,}"
+    confirmed = "the result of each" if record.chained_sums is None else "their transcript and result at each checkpoint"
     rows = [
         ("Proposed", f"By {proposed.proposer} on {moment(proposed.time_ms)}, in block {proposed.height:,}"),
         ("Approved", f"By {participants}; the last approval is in block {record.job.started:,}"),
-        ("Aggregation", f"{sums}. Every participant confirmed the result of each."),
+        ("Aggregation", f"{sums}. Every participant confirmed {confirmed}."),
         ("Validation", terms.validation(recipe.get("held_out"))),
         ("Other settings", terms.settings({key: recipe[key] for key in recipe if key not in _SHOWN_SEPARATELY})),
         ("Recipe digest", digest(hashlib.sha256(proposed.terms.recipe).digest())),

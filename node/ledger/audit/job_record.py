@@ -1,7 +1,7 @@
 """Reads what the ledger records about a training job that has ended, key by key, so that it can be proven.
 
 Model cards contain proofs of exactly the keys that this module's functions read. Reading another key needs a new card
-format.
+format, unless only jobs with a term that is as new have it.
 """
 
 from collections import Counter
@@ -68,6 +68,8 @@ class JobRecord:
     """The privacy unit in the terms; empty if they have none. None if it was not read."""
     server_optimizer: OptimizerTerm | None = None
     """None if the terms have none, or if it was not read."""
+    chained_sums: int | None = None
+    """The number of sums of a job that chained them; None for other jobs."""
 
     @property
     def trained(self) -> tuple[TrainingRound, ...]:
@@ -156,6 +158,7 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
     is_final = finished is not None and finished.ending is Ending.FINAL
     if job.state is not JobState.DONE or job.model is None or last is None or not is_final:
         raise Unprovable(f"job {id_.hex()[:16]} ended without a model ({job.reason or 'its members finished none'})")
+    checkpoint = store.checkpoint_of(training, id_, job.training_round) if options.chained else None
     return JobRecord(
         id=id_,
         proposed=proposed,
@@ -166,6 +169,7 @@ def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:
         rounds=(last,),
         metrics={},
         false_sums=(),
+        chained_sums=None if checkpoint is None else checkpoint.sums,
         uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
     )
 

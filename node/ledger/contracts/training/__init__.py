@@ -4,7 +4,8 @@ The contract takes the place of the FedAvg server as coordinator. It stores only
 `proposals`, `jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `options` the named terms,
 `phases` the state machine of a round, `quorums` the voting thresholds, and `model_selection` the choice of the best
 model and early stopping. `waiting`, `verified_reduction` and `refunds` have the additional rules of secure, robust and
-private jobs, `exact` those of exact jobs, and `queries` those of the exact jobs that belong to a study.
+private jobs, `exact` those of exact jobs, `chained` those of the exact jobs that chain their sums, and `queries` those
+of the ones that belong to a study.
 
 ===========================  =================================================
 key                          value
@@ -29,6 +30,7 @@ key                          value
 ``spent-rounds/<job>``       `SpentRounds`; only for private jobs, from protocol version 3
 ``finished/<job>``           `Finished`; only for exact jobs that members end with `finish`
 ``stopping/<job>``           `Stopping`; only for exact jobs that their proposer has stopped
+``checkpoint/<job>/<n>``     `Checkpoint` of round n; only for chained jobs
 ``query/<job>``              `QueryApprovals`; only for queries
 ``asked/<org>``              `OpenQueries` of this analyst
 ``listed/all/...``           jobs except queries, newest first: `Context.enlist`
@@ -43,6 +45,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, sharing
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
+from node.ledger.contracts.training.chained import checkpoint, checkpoint_companions
 from node.ledger.contracts.training.commitments import commit, commit_evaluated, commit_from
 from node.ledger.contracts.training.data_rights import why_not_used
 from node.ledger.contracts.training.early_start import (
@@ -56,9 +59,12 @@ from node.ledger.contracts.training.early_start import (
 )
 from node.ledger.contracts.training.exact import exact_options, finish
 from node.ledger.contracts.training.exact_types import (
+    CHAINED_SINCE,
+    CHAINED_SUMS_MAX,
     EXACT_SINCE,
     OPEN_QUERIES_MAX,
     QUERY_WAIT_MS,
+    Checkpoint,
     Ending,
     EndQuery,
     Finish,
@@ -211,6 +217,15 @@ def _examples() -> Examples:
     for index, org in enumerate(orgs[:2]):
         yield Call(org, "reduced", Reduced(job_id, 1, 0, index, zero))
     yield Call("ada", "finish", Finish(job_id, 1, job_id, Ending.FINAL))
+    job_id = yield Call("ada", "propose-job", replace(exact, named=named_terms(replace(exact_options(2), chained=True))))
+    for method, payload in (
+        ("approve", Approve(job_id, zero, 10)),
+        ("commit", Commit(job_id, 0, zero, EXPONENT_MIN, 0)),
+        ("prepared", Prepared(job_id, 0, job_id, job_id, 2)),
+    ):
+        for org in orgs[:2]:
+            yield Call(org, method, payload)
+    yield Call("ada", "checkpoint", Checkpoint(job_id, 1, job_id, 2, job_id, True))
 
 
 TRAINING = Contract(
@@ -242,6 +257,7 @@ TRAINING = Contract(
         "reduced": Method(Reduced, reduced, companions),
         "have": Method(Have, have, companions),
         "finish": Method(Finish, finish, companions, since=EXACT_SINCE),
+        "checkpoint": Method(Checkpoint, checkpoint, checkpoint_companions, since=CHAINED_SINCE),
         "stop": Method(Stop, stop),
         "end-query": Method(EndQuery, end_query, since=EXACT_SINCE),
     },
@@ -251,6 +267,8 @@ TRAINING = Contract(
 
 __all__ = [
     "AGGREGATION_SINCE",
+    "CHAINED_SINCE",
+    "CHAINED_SUMS_MAX",
     "CONTRACT",
     "DEADLINE_MS_MAX",
     "DEADLINE_MS_MIN",
@@ -271,6 +289,7 @@ __all__ = [
     "Approval",
     "Approve",
     "ApproveSecure",
+    "Checkpoint",
     "Commit",
     "CommitFrom",
     "CommitMasked",

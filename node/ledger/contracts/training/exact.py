@@ -44,7 +44,7 @@ def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> Non
     """The part of `propose-job` for exact jobs."""
     count = len(terms.participants or context.members.orgs)
     privacy = () if options.study is None else (options.privacy_cost, options.privacy_unit)
-    required = replace(exact_options(count, options.study, *privacy), about=options.about)
+    required = replace(exact_options(count, options.study, *privacy), about=options.about, chained=options.chained)
     if options != replace(required, leaf_hash=options.leaf_hash, leaf_values_max=options.leaf_values_max):
         raise Rejected(
             "bad-exact",

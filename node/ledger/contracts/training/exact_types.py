@@ -8,6 +8,10 @@ from node.ledger.contracts.training.types import Approval
 
 EXACT_SINCE = 3
 """The protocol version that introduced exact jobs."""
+CHAINED_SINCE = 4
+"""The protocol version from which an exact job may chain its sums."""
+CHAINED_SUMS_MAX = 32
+"""The most sums between two checkpoints."""
 OPEN_QUERIES_MAX = 16
 """How many queries one analyst can have open."""
 QUERY_WAIT_MS = 600_000
@@ -30,6 +34,21 @@ class Finish:
     training_round: int
     model: Digest
     ending: Ending
+
+
+@dataclass(frozen=True, slots=True)
+class Checkpoint:
+    """`checkpoint`: the result of a round of chained sums."""
+
+    job: Digest
+    training_round: int
+    model: Digest
+    sums: int
+    """The number of sums since the job began."""
+    transcript: Digest
+    """A salted hash of the round's states and totals."""
+    is_final: bool
+    """Whether the job ends with this state."""
 
 
 @dataclass(frozen=True, slots=True)

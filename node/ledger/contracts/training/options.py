@@ -17,6 +17,7 @@ from node.base.types import Digest
 from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, Aggregation, OptimizerTerm
+from node.ledger.contracts.training.exact_types import CHAINED_SINCE
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import JobTerms
 
@@ -59,6 +60,8 @@ class JobOptions:
     """Who is responsible for the job."""
     server_optimizer: OptimizerTerm | None = field(default=None, metadata={"since": SERVER_OPTIMIZER_SINCE})
     """Turns each round's average change into the model's step; None if the change is added as it is."""
+    chained: bool = field(default=False, metadata={"since": CHAINED_SINCE})
+    """Whether an exact job's sums run directly between its members, and its rounds are checkpoints: see `chained`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ Rules:
 - The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum. Secure, robust and
   private jobs wait for members instead: see `waiting`.
 - If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one.
-- Exact jobs drop nobody, and close every round unanimously: see `exact`.
+- Exact jobs drop nobody, and close every round unanimously: see `exact`, and `chained`.
 """
 
 from dataclasses import replace
@@ -42,7 +42,7 @@ from node.ledger.contracts.training.query_charges import make_charges_final
 from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
 from node.ledger.contracts.training.refunds import start_counting
 from node.ledger.contracts.training.state_keys import early_key, finished_key, job_key, round_key, stopping_key
-from node.ledger.contracts.training.store import JobView, aggregation_of, emit, is_exact, leaf_values_max
+from node.ledger.contracts.training.store import JobView, aggregation_of, emit, is_chained, is_exact, leaf_values_max
 from node.ledger.contracts.training.types import (
     EXPONENT_MAX,
     EXPONENT_MIN,
@@ -91,6 +91,8 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
         return
     used = terms.exponent if exponent is None else exponent
     opened = _opened(job.training_round, cohort, used, job.model or ZERO_DIGEST, context.time_ms)
+    if job.training_round and is_chained(context, id_):
+        opened = replace(opened, phase=Phase.REDUCING, candidates=cohort)
     make_charges_final(context, id_)
     context.store(round_key(id_, job.training_round), opened)
     context.store(job_key(id_), job)

@@ -30,6 +30,8 @@ def propose_job(context: Context, call: ProposeJob) -> None:
         raise Rejected("bad-terms", why)
     if options.server_optimizer is not None and (why := _why_not_optimizer(options)) is not None:
         raise Rejected("bad-terms", why)
+    if options.chained and not options.exact:
+        raise Rejected("bad-terms", "only an exact job can chain its sums")
     if options.exact:
         propose_exact(context, call.terms, options)
     elif options.start_with is None:

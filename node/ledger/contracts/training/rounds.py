@@ -38,7 +38,7 @@ from node.ledger.contracts.training.phases import (
 from node.ledger.contracts.training.quorums import TWO_OF_THREE_SINCE, Report, decisive_reports, round_quorum
 from node.ledger.contracts.training.ranges import may_relieve
 from node.ledger.contracts.training.state_keys import early_key, proposed_key, stopping_key
-from node.ledger.contracts.training.store import emit, is_query, training_round
+from node.ledger.contracts.training.store import emit, is_chained, is_query, training_round
 from node.ledger.contracts.training.types import (
     LARGE_MODEL_VALUES_MAX,
     LARGE_MODELS_SINCE,
@@ -72,7 +72,7 @@ def stop(context: Context, call: Stop) -> None:
         raise Rejected("not-proposer", "only the member that proposed the job stops it")
     if is_query(context, call.job):
         raise Rejected("is-query", "a query has no result before it ends; cancel it with `end-query`")
-    if open_.round.training_round <= 1:
+    if open_.round.training_round <= (0 if is_chained(context, call.job) else 1):
         open_.fail("stopped by its proposer before any training round was done")
     elif not open_.is_exact:
         open_.end()

@@ -103,6 +103,11 @@ def finished_key(id_: Digest) -> str:
     return f"finished/{id_.hex()}"
 
 
+def checkpoint_key(id_: Digest, number: int) -> str:
+    """The key of a round's `Checkpoint`."""
+    return f"checkpoint/{id_.hex()}/{number:06d}"
+
+
 def query_key(id_: Digest) -> str:
     """The key of a query's `QueryApprovals`."""
     return f"query/{id_.hex()}"

@@ -10,8 +10,10 @@ from node.base.types import Digest, Height, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation
 from node.ledger.contracts.training.exact_types import (
+    CHAINED_SINCE,
     EXACT_SINCE,
     QUERY_WAIT_MS,
+    Checkpoint,
     Ending,
     Finished,
     OpenQueries,
@@ -27,6 +29,7 @@ from node.ledger.contracts.training.state_keys import (
     aggregation_key,
     asked_key,
     best_key,
+    checkpoint_key,
     early_key,
     false_sums_key,
     finished_key,
@@ -123,6 +126,22 @@ class JobView:
     """The approvals that a query accepts, one per participant."""
     stops_after: int | None = None
     """The round with which an exact job should end, because its proposer has stopped it."""
+    checkpoint: Checkpoint | None = None
+    """In a chained job, what members have reported for the current round."""
+    sums: int = 0
+    """In a chained job, the number of sums in its closed rounds."""
+
+    @property
+    def chained(self) -> bool:
+        """Whether sums run directly between the members, and rounds are checkpoints."""
+        return self.options.chained
+
+    @property
+    def shown_round(self) -> int:
+        """The round as `terms.rounds` counts it: in a chained job, the sum after the last checkpoint, or its last."""
+        if self.chained and self.training_round:
+            return self.sums + (self.state is not JobState.DONE)
+        return min(self.training_round, self.terms.rounds)
 
     @property
     def exact(self) -> bool:
@@ -165,7 +184,7 @@ class JobView:
     def shortfall(self) -> int:
         """How many members must return before the open round can continue; 0 if it has enough."""
         record = self.current
-        if not self.waits or not self.active or self.is_evaluating or record is None:
+        if not self.waits or not self.active or self.is_evaluating or self.chained or record is None:
             return 0
         if record.phase is Phase.REDUCING:
             # Every signer has reported, but some range of a robust job lacks enough matching roots.
@@ -309,6 +328,17 @@ def is_exact(view: View, id_: Digest) -> bool:
     return stored is not None and parse_options(stored.named, view.protocol).exact
 
 
+def is_chained(view: View, id_: Digest) -> bool:
+    """Whether a job chains its sums."""
+    stored = view.load(NamedTerms, named_terms_key(id_)) if view.protocol >= CHAINED_SINCE else None
+    return stored is not None and parse_options(stored.named, view.protocol).chained
+
+
+def checkpoint_of(view: View, id_: Digest, number: int) -> Checkpoint | None:
+    """The checkpoint of a chained job's round, from the first report on."""
+    return view.load(Checkpoint, checkpoint_key(id_, number)) if number > 0 else None
+
+
 def expected_approvals(view: View, id_: Digest) -> tuple[Approval, ...]:
     """The approvals that a query accepts; empty for other jobs."""
     return (view.load(QueryApprovals, query_key(id_)) or QueryApprovals(())).approvals
@@ -345,6 +375,8 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
     early = view.load(EarlyCommits, early_key(id_))
     options = options_of(view, id_)
     stopping = view.load(Stopping, stopping_key(id_)) if options.exact and options.study is None else None
+    last_closed = record.training_round - (record.state is not JobState.DONE)
+    closed = checkpoint_of(view, id_, last_closed) if options.chained else None
     return JobView(
         id=id_,
         name=proposed.terms.name,
@@ -379,6 +411,8 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         ending=_ending(view, id_) if options.exact and record.state is JobState.DONE else None,
         expected=() if options.study is None else expected_approvals(view, id_),
         stops_after=None if stopping is None else stopping.training_round,
+        checkpoint=checkpoint_of(view, id_, record.training_round) if options.chained else None,
+        sums=0 if closed is None else closed.sums,
     )
 
 
@@ -447,7 +481,7 @@ def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
             done = {commitment.org for commitment in record.commitments}
         case Phase.PREPARING:
             done = {prepared.org for prepared in record.prepared}
-        case Phase.REDUCING:
+        case Phase.REDUCING if record.ranges:
             return tuple(
                 sorted(
                     pending_reducers
@@ -456,7 +490,7 @@ def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
             )
         case Phase.CLOSING if pending_reducers:
             return tuple(sorted(pending_reducers))
-        case Phase.CLOSING:
+        case Phase.REDUCING | Phase.CLOSING:
             done = {have.org for have in record.haves}
         case Phase.CLOSED:
             return ()
