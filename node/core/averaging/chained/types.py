@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Generic, TypeVar
 
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId, Tick
 from node.core.averaging.sum.integers import Int32s
 
 SUMS_MAX: Final = 32
@@ -26,7 +26,7 @@ class Setup:
     chain_id: bytes
     job: bytes
     training_round: int
-    base: bytes
+    base: Digest
     """The digest of the state that the round starts from."""
     salt: bytes
     """Known only to the participants. It keeps other members from guessing sums from the transcript's hash."""
@@ -45,9 +45,9 @@ class Checkpoint:
     """The result of a round's sums. It is the same in every attempt, and a member never stores two for one round."""
 
     sums: int
-    transcript: bytes
+    transcript: Digest
     """A salted hash of every state and total."""
-    state: bytes
+    state: Digest
     """The digest of the last state."""
 
 
@@ -81,7 +81,7 @@ class Advanced(Generic[S]):
     """The outcome of `Advance`. No sum follows a state that `is_final`."""
 
     state: S
-    digest: bytes
+    digest: Digest
     is_final: bool = False
 
 
@@ -90,7 +90,8 @@ class CheckpointWanted:
     """Ask for a checkpoint as early as possible, such as because the job was stopped."""
 
 
-Input = Connected | Received | Contributed | Advanced[S] | CheckpointWanted
+Input = Connected | Received | Contributed | Advanced[S] | CheckpointWanted | Tick
+"""There are no timers. A `Tick` only starts a member that has no peers."""
 
 # Effects. Perform them in order, also across steps. `WriteLog` and `Store` must be durable before a later one begins.
 
@@ -168,6 +169,8 @@ class Cause(Enum):
     """This member's own words differ from those of an earlier attempt, so its rows have changed."""
     EQUIVOCATION = "equivocation"
     """The culprit signed two different totals for one sum."""
+    WRONG_SIZE = "wrong-size"
+    """The culprit signed a range of the wrong size."""
     FORK = "fork"
     """A peer has another state or checkpoint, and nothing proves whose fault that is."""
     DAMAGED_LOG = "damaged-log"

@@ -1,0 +1,1 @@
+"""Members that run the core of chained sums in virtual time, and the fault search over them."""

@@ -1,0 +1,88 @@
+"""Checks what honest members send against their plain words, without the product's log or hashes."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from node.base.codec import decode
+from node.base.types import OrgId
+from node.core.averaging.chained import MESSAGE_BYTES_MAX, Checkpoint, Send
+from node.core.averaging.chained.messages import Message, Part, Signed, Total
+from node.core.averaging.sum import Int32s
+from tests.tools.chained_sums.algorithm import State
+from tests.tools.training_search.oracles import require
+
+if TYPE_CHECKING:
+    from tests.tools.chained_sums.network import Member
+
+MASK_WORDS = 4
+"""Shorter masks could be equal by chance."""
+
+
+class Oracles:
+    """Each method raises `Violation` if an honest member breaks a promise."""
+
+    def __init__(self, members: Mapping[OrgId, "Member"], *, is_masked: bool) -> None:
+        self._members, self._is_masked = members, is_masked
+        self._current: dict[OrgId, tuple[State, Int32s]] = {}
+        self._last_part: dict[OrgId, Signed] = {}
+        self._masks: set[bytes] = set()
+        self.answers: dict[tuple[OrgId, int], tuple[State, bytes]] = {}
+        """The state and words of each member in each sum of the job."""
+        self._results: dict[int, Checkpoint] = {}
+
+    def computed(self, member: "Member", state: State, words: Int32s) -> None:
+        """A member has computed its words."""
+        self._current[member.org] = state, words
+
+    def sent(self, member: "Member", send: Send) -> None:
+        """A message leaves a member."""
+        if not member.is_honest:
+            return
+        require(len(send.message) <= MESSAGE_BYTES_MAX, "a message is too long")
+        message = decode(Message, send.message)
+        if isinstance(message.signed.body, Part) and message.signed != self._last_part.get(member.org):
+            self._last_part[member.org] = message.signed
+            self._check_part(member.org, send.peer, np.frombuffer(message.piece, "<i4"))
+        elif isinstance(message.signed.body, Total):
+            state = self._current[member.org][0]
+            states = {self.answers.get((org, state.sums), (None,))[0] for org in self._honest()}
+            require(states == {state}, f"{member.org} sent a total over other states than its own")
+
+    def _check_part(self, org: OrgId, peer: OrgId, masked: Int32s) -> None:
+        state, words = self._current[org]
+        known_state, known_words = self.answers.setdefault((org, state.sums), (state, words.tobytes()))
+        require(known_state == state, f"{org} contributed to sum {state.sums} from two states")
+        require(known_words == words.tobytes(), f"{org} contributed two vectors to sum {state.sums}")
+        if self._is_masked and masked.size >= MASK_WORDS:
+            start = words.size * sorted(self._members).index(peer) // len(self._members)
+            mask = masked[:MASK_WORDS] - words[start : start + MASK_WORDS]
+            require(mask.any(), f"{org} sent its words without a mask")
+            require(mask.tobytes() not in self._masks, f"{org} used a mask twice")
+            self._masks.add(mask.tobytes())
+
+    def finished(self, member: "Member", checkpoint: Checkpoint) -> None:
+        """A member takes a round's result as agreed."""
+        if member.is_honest:
+            number = member.training_round
+            require(self._results.setdefault(number, checkpoint) == checkpoint, f"round {number} has two results")
+            self._stored(number, checkpoint)
+
+    def closed(self, number: int, checkpoint: Checkpoint, base: State) -> State:
+        """Return the state that the ledger agreed on."""
+        state = self._stored(number, checkpoint)
+        require(state.sums == base.sums + checkpoint.sums, f"round {number} reports a wrong number of sums")
+        return state
+
+    def blamed(self, member: "Member", culprit: OrgId | None, reason: str) -> None:
+        """A member names a peer."""
+        require(not member.is_honest or culprit not in self._honest(), f"{member.org} blamed {culprit}: {reason}")
+
+    def _stored(self, number: int, checkpoint: Checkpoint) -> State:
+        states = [self._members[org].stored.get(number) for org in self._honest()]
+        require(all(state and state.digest == checkpoint.state for state in states), "a member lacks an agreed state")
+        return states[0]
+
+    def _honest(self) -> list[OrgId]:
+        return [org for org, member in self._members.items() if member.is_honest]
