@@ -43,7 +43,7 @@ class RoundLines:
 
 def activity(job: Job, boosting: Boosting) -> str:
     """What a tree job is doing. It changes only a few times."""
-    if job["state"] != "training" or job["training_round"] <= 1:
+    if job["state"] != "training" or (job["training_round"] <= 1 and not boosting["stage"]):
         return ""
     return boosting["stage"] or ONLY_PARTICIPANTS
 

@@ -191,6 +191,9 @@ def _timing(reader: SqliteReader, job: training.JobView) -> Timing:
     round_ms = round(median(later - earlier for earlier, later in pairwise(ends))) if len(ends) > 1 else None
     is_stalled = job.shortfall or time.time() * 1000 - job.current.opened_ms > 3 * (round_ms or 0) + STALLED_MS
     rounds_left = job.terms.rounds - last + 1 if job.active and not is_stalled else 0
+    if job.chained and rounds_left and job.sums:
+        # The terms limit the sums, of which each round has had this many on average.
+        rounds_left = math.ceil((job.terms.rounds - job.sums) / (job.sums / (last - 1)))
     remaining_ms = round_ms * rounds_left if round_ms is not None and rounds_left > 0 else None
     return Timing(proposed_ms, _time_of(reader, job.started), ended_ms, closed_ms, round_ms, remaining_ms)
 

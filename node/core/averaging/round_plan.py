@@ -18,6 +18,7 @@ from node.core.averaging.types import (
     Prepare,
     PrepareOutcome,
     Reduce,
+    RunSums,
     Train,
     TrainOutcome,
     Unmask,
@@ -27,6 +28,7 @@ from node.core.averaging.types import (
 )
 from node.ledger.contracts.training import (
     REASON_CHARACTERS_MAX,
+    Checkpoint,
     Commit,
     CommitFrom,
     CommitMasked,
@@ -61,6 +63,7 @@ LOST_RULE = "input-lost"
 EGRESS_RULE = "egress-policy"
 PERMISSION_RULE = "data-permission-ended"
 SUM_RULE = "unusable-sum"
+REPEAT_RULE = "repeated-sum-differs"
 CORRUPT_RULE = "received-corrupt-data"
 """The reasons for leaving an exact job, besides a `Veto`."""
 
@@ -138,6 +141,8 @@ class RoundPlan:
                 return self._committing(job, record, is_early=view.closing is not None)
             case Phase.PREPARING:
                 return self._preparing(job, record)
+            case Phase.REDUCING if job.chained:
+                return self._chaining(job, record)
             case Phase.REDUCING:
                 return self._reducing(job, record)
             case Phase.CLOSED if record.training_round == 0:
@@ -189,6 +194,12 @@ class RoundPlan:
         elif prepare in self.failed:
             calls.append(("unable", Unable(job.id, record.attempt, UNABLE_REASON)))
         return works, calls
+
+    def _chaining(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
+        if any(report.org == self._org for report in record.haves):
+            return [], []
+        results = [outcome for outcome in self.done.values() if isinstance(outcome, Checkpoint)]
+        return ([], [("checkpoint", results[0])]) if results else ([RunSums(job.checkpoint)], [])
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
         mine = [range_ for range_ in record.ranges if range_.reducer == self._org]

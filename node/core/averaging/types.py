@@ -5,7 +5,7 @@ from enum import Enum, auto
 from typing import Any
 
 from node.base.types import Digest, OrgId, Tick
-from node.ledger.contracts.training import JobView, TrainingRound
+from node.ledger.contracts.training import Checkpoint, JobView, TrainingRound
 
 # Work items are long-running. The state machine requests them with `BeginWork`; `node.engine.training` runs them.
 
@@ -97,6 +97,14 @@ class MakeModel:
     training_round: int
 
 
+@dataclass(frozen=True, slots=True)
+class RunSums:
+    """Run the sums of a chained job's round, until every member has stored their result. Outcome: `Checkpoint`."""
+
+    reported: Checkpoint | None
+    """A peer's report on the ledger. That peer runs no more sums, so this member can only compare its stored result."""
+
+
 Work = (
     CheckInput
     | Train
@@ -108,6 +116,7 @@ Work = (
     | FetchResult
     | Unmask
     | MakeModel
+    | RunSums
 )
 
 
@@ -157,7 +166,7 @@ class Veto:
     """Published on the ledger: at most 40 characters of a-z and '-'."""
 
 
-WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | FinalState | Veto | Digest | None
+WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | FinalState | Veto | Checkpoint | Digest | None
 
 # Inputs.
 

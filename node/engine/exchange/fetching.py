@@ -157,6 +157,21 @@ class Fetcher:
         self._measure(source, progress)
         return bytes(content)
 
+    async def stream(self, source: ChunkSource, request: Any) -> Messages:
+        """Yield a response's messages as they arrive. It must end within `IDLE_MS` unless it is large.
+
+        Raises `LinkError`, `BadChunk`.
+        """
+        progress = TransferProgress(IDLE_MS / 1000, asyncio.get_running_loop().time())
+        try:
+            async with aclosing(self._messages(source, request, progress)) as messages:
+                async for message in messages:
+                    yield message
+        except LinkError as error:
+            if not progress.size or isinstance(error, TooSlow):
+                self._avoid(source, error)
+            raise
+
     async def answers(
         self, holders: Sequence[OrgId], request: Any, bytes_max: int
     ) -> AsyncGenerator[tuple[ChunkSource, bytes], None]:

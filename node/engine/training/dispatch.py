@@ -16,6 +16,7 @@ from node.core.averaging import (
     MakeModel,
     Prepare,
     Reduce,
+    RunSums,
     Train,
     WorkOutcome,
 )
@@ -23,6 +24,7 @@ from node.core.averaging.sum.shares import UnmaskError
 from node.core.averaging.types import Corrupt, FetchShares, FinalState, Unmask, Veto
 from node.engine.training.algorithms.interface import VetoError
 from node.engine.training.all_reduce import AllReduce
+from node.engine.training.chained import ChainedSums
 from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
@@ -41,6 +43,7 @@ class Dispatcher:
     trainer: Trainer
     all_reduce: AllReduce
     secure: SecureAggregation
+    chained: ChainedSums
 
     async def perform(self, step: Step, previous: RunningRound | None) -> WorkOutcome:
         """Run a work item to completion.
@@ -74,6 +77,8 @@ class Dispatcher:
                 return await self.all_reduce.reduce(step, step.work, previous)
             case FetchResult():
                 await self.all_reduce.fetch_result(step, step.work, previous)
+            case RunSums(reported):
+                return await self.chained.run(step, reported)
             case Unmask():
                 await self.secure.recover_seeds(step)
             case MakeModel():

@@ -10,7 +10,7 @@ An unexpected error makes this member abandon the affected job until the next re
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, assert_never
 
@@ -18,8 +18,8 @@ import structlog
 from structlog.contextvars import bind_contextvars
 
 from node.base.codec import encode
-from node.base.ports import Clock, Entropy, Sealer, StateReader, Transport, Writes
-from node.base.types import Digest, Height, OrgId, Tick, TrainingProgress
+from node.base.ports import Clock, Entropy, Keyring, Sealer, StateReader, Transport, Writes
+from node.base.types import Digest, Height, OrgId, PublicKey, Tick, TrainingProgress
 from node.core.averaging.round_plan import EGRESS_RULE, FAILED_RULE, PERMISSION_RULE
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
@@ -40,6 +40,7 @@ from node.engine.capability import Capability
 from node.engine.exchange import Fetcher, Served
 from node.engine.training.algorithms import ALGORITHMS, Registry
 from node.engine.training.all_reduce import AllReduce
+from node.engine.training.chained import ChainedSums
 from node.engine.training.cleanup import Cleanup
 from node.engine.training.consent import StopOf, guard
 from node.engine.training.dispatch import Dispatcher
@@ -70,6 +71,7 @@ from node.ledger.contracts.training import (
     JobState,
     JobView,
     Late,
+    awaited,
     job,
 )
 from node.ml.ports import Learner, LearnerError
@@ -99,10 +101,11 @@ class TrainingEngine(Capability):
         rows: Rows,
         fetcher: Fetcher,
         on_work_done: Callable[[], None],
-        members: Callable[[], Container[OrgId]],
+        members: Callable[[], Mapping[OrgId, PublicKey]],
         models: Path,
         inputs: Path,
         log: Callable[[str], None],
+        keyring: Keyring | None = None,
         behind: Callable[[], bool] = lambda: False,
         egress: EgressPolicy = NO_LIMITS,
         models_kept: int = MODELS_KEPT,
@@ -113,7 +116,7 @@ class TrainingEngine(Capability):
         """Set up the engine.
 
         - `on_work_done` is called after each work item, when requests that were refused may now be served.
-        - `members` returns the network's current members.
+        - `members` returns the network's current members with their node keys. Chained sums need `keyring`.
         - `models` and `inputs` are the folders for model files and encrypted updates.
         - `log` receives one-line messages for the operator, and `job_log` those for a job's own log.
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
@@ -141,13 +144,18 @@ class TrainingEngine(Capability):
         self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm)
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(services, self.job_keys, self._running)
+        trainer = Trainer(services, self._models, self._secure, rows, self._loader, self._report)
+        self._chained = ChainedSums(
+            services, self._models, trainer, self.job_keys, keyring, members, self._running, on_work_done
+        )
         dispatcher = Dispatcher(
             org,
             InputChecker(services, self._models, self._secure),
             Preprocessor(services, self._models, self._starts, self._report),
-            Trainer(services, self._models, self._secure, rows, self._loader, self._report),
+            trainer,
             AllReduce(services, self._models),
             self._secure,
+            self._chained,
         )
         self._retention = ModelRetention(services, self._models)
         self.results = Results(services, self._retention)
@@ -191,8 +199,14 @@ class TrainingEngine(Capability):
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, shares, sums and models."""
-        served = guard((*self._server.served(), *self._secure.served()), self._org, self._state, self._stop_of)
-        return self._egress.guard(served, self._state)
+        served = (*self._server.served(), *self._secure.served(), *self._chained.served())
+        return self._egress.guard(guard(served, self._org, self._state, self._stop_of), self._state)
+
+    def awaited(self, job_view: JobView) -> tuple[OrgId, ...]:
+        """The members that an active job waits for. The ledger doesn't know that between two checkpoints."""
+        running = self._running.get((job_view.id, job_view.training_round))
+        on_ledger = awaited(job_view.current) if job_view.current is not None and job_view.active else ()
+        return (running and on_ledger and running.data.awaited) or on_ledger
 
     def recheck(self) -> None:
         """Ask again whether the jobs may go on. Consent can end without a block."""

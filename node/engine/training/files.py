@@ -30,6 +30,7 @@ from node.edge.storage.files import (
     write_parts_atomically,
 )
 from node.engine.training.records import read_record, record
+from node.engine.training.sums_log import SumsLog
 from node.engine.training.updates import OwnUpdate, open_update, write_update
 from node.engine.training.write_behind import PendingWrite, write_behind
 from node.learning.worker.local_state import prune_local
@@ -42,6 +43,7 @@ METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 OPTIMIZER_SUFFIX = ".optimizer"
 """The state of the server optimizer has the name of its model, with this suffix."""
+_LOG_SUFFIX = ".log"
 _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
@@ -165,9 +167,16 @@ class TrainingFiles:
         """The intermediate state that this member computed in a round, if it exists and can be read."""
         return self.read_sealed(_state_name(job, training_round))
 
+    def sums_log(self, job: Digest, training_round: int) -> SumsLog:
+        """The log of a round's chained sums. It is deleted with the round's other inputs."""
+        return SumsLog((self._inputs / input_name(job, training_round, "sums")).with_suffix(_LOG_SUFFIX))
+
+    def _inputs_of(self, short_id: str) -> list[Path]:
+        return [path for path in self._inputs.glob(f"{short_id}-*") if path.suffix in (".sealed", _LOG_SUFFIX)]
+
     def jobs_with_inputs(self) -> set[str]:
         """The short ids of the jobs that have encrypted files."""
-        return {path.name.partition("-")[0] for path in self._inputs.glob("*-*.sealed")}
+        return {path.name.partition("-")[0] for path in self._inputs_of("*")}
 
     def model(self, job: Digest, training_round: int, digest: Digest) -> bytes | None:
         """The model file of a training round, if it exists and has this SHA-256."""
@@ -288,7 +297,7 @@ class TrainingFiles:
 
     def forget_inputs(self, job: Digest, before: int | None = None) -> None:
         """Delete the encrypted inputs of the rounds before this one, or of all rounds."""
-        for path in self._inputs.glob(f"{_short(job)}-*.sealed"):
+        for path in self._inputs_of(_short(job)):
             if before is None or int(path.stem.rpartition("-")[2]) < before:
                 path.unlink(missing_ok=True)
 

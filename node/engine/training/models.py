@@ -14,6 +14,7 @@ from itertools import chain
 from pathlib import Path
 
 from node.base.types import Digest
+from node.core.averaging.round_plan import LOST_RULE
 from node.core.averaging.sum import Buffer, Layout, RuleError
 from node.engine.exchange import File, Watch
 from node.engine.training.access import is_intermediate
@@ -33,8 +34,12 @@ from node.ml.ports import LearnerError
 POLL_S = 0.1
 
 
-class StateLostError(LearnerError):
-    """This member's copy of an exact job's state is missing or damaged, as after a restore from a backup."""
+class LeaveError(LearnerError):
+    """This member must leave an exact job. It publishes only `rule`."""
+
+    def __init__(self, reason: str, rule: str) -> None:
+        super().__init__(reason)
+        self.rule = rule
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +170,7 @@ class Models:
         file = self._services.store.state(algorithm.job.id, training_round)
         if file is None or file_digest(file) != digest:
             why = f"This member has no state of its own that matches the ledger's after round {training_round}."
-            raise StateLostError(why)
+            raise LeaveError(why, LOST_RULE)
         return Model(digest, algorithm.open(file))
 
     def _open(self, algorithm: Algorithm, first: TrainingRound, digest: Digest, file: bytes) -> Model:
@@ -186,6 +191,8 @@ class Models:
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
+        if job.chained and state.ending is None:
+            store.sums_log(job.id, training_round + 1).create()
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
         file, kept = chain([state.header], body), replace(state, optimizer=None)

@@ -90,7 +90,7 @@ class Report:
         if current is not None and current.current is not None:
             status |= {
                 "job": current.id.hex(),
-                "training_round": min(current.training_round, current.terms.rounds),
+                "training_round": current.shown_round,
                 "phase": current.current.phase.name.lower(),
                 "progress": dict(self.progress),
             }

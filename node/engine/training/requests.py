@@ -41,6 +41,22 @@ class ResultRequest:
 
 
 @dataclass(frozen=True, slots=True)
+class ChainRequest:
+    """The messages of a round's chained sums for the caller, from message `have` on. See `chain_links`."""
+
+    TAG: ClassVar[str] = "ChainRequest"
+    job: Digest
+    training_round: int
+    reader: bytes
+    """The id of the caller's end of the link."""
+    writer: bytes
+    """The id of the serving member's end; empty until the caller knows it."""
+    have: int
+    duration_ms: int
+    """How long the response waits for further messages."""
+
+
+@dataclass(frozen=True, slots=True)
 class ModelRequest:
     """The model file of a closed training round, or the initial model that the recipe names."""
 

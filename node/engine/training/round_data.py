@@ -7,6 +7,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Work
 from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
+from node.engine.training.chain_links import ChainLinks
 from node.engine.training.files import TrainingFiles
 from node.engine.training.pieces import LeavesPiece
 from node.engine.training.write_behind import PendingWrite
@@ -53,6 +54,10 @@ class RoundData:
         """The shares that this member holds, by dealer."""
         self.seeds: dict[OrgId, Seeds] | None = None
         """The reconstructed seeds, by contributor."""
+        self.links: ChainLinks | None = None
+        """In a chained job, the streams to the other participants."""
+        self.awaited: tuple[OrgId, ...] = ()
+        """Those whose messages this member is waiting for."""
         self.note: str | None = None
         """Why the round cannot proceed here, for the member's status."""
         self._store = store

@@ -40,7 +40,7 @@ from node.core.averaging import (
 )
 from node.core.averaging import Effect as RoundEffect
 from node.core.averaging import Input as RoundInput
-from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, LOST_RULE, SUM_RULE
+from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, SUM_RULE
 from node.core.averaging.sum import RuleError
 from node.core.averaging.types import Corrupt, FetchShares
 from node.core.scheduling import Input as ScheduleInput
@@ -49,7 +49,7 @@ from node.engine.exchange import Watch
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
 from node.engine.training.isolation import JobTasks
-from node.engine.training.models import StateLostError
+from node.engine.training.models import LeaveError
 from node.engine.training.report import Report
 from node.engine.training.retention import ModelRetention
 from node.engine.training.round_data import RoundData, RunningRound
@@ -328,7 +328,9 @@ class Rounds:
                 await self._finish_write(step)
                 break
             except (LearnerError, RuleError) as error:
-                self._fail_work(step.job, key, step.work, str(error), is_lost=isinstance(error, StateLostError))
+                self._fail_work(
+                    step.job, key, step.work, str(error), error.rule if isinstance(error, LeaveError) else ""
+                )
                 return
             except OSError as error:
                 if attempt == DISK_ATTEMPTS and step.job.exact and step.job.study is None:
@@ -371,10 +373,10 @@ class Rounds:
         self._is_outdated = True
         self._wake()
 
-    def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str, *, is_lost: bool = False) -> None:
+    def _fail_work(self, job: JobView, key: RoundKey, work: Work, reason: str, rule: str = "") -> None:
         # An exact job has nobody to do this work instead. The round itself reports a failure to train or prepare.
-        if job.study is not None or (job.exact and (is_lost or not isinstance(work, Train | Prepare))):
-            self._stay_out(job, reason, LOST_RULE if is_lost else _RULES.get(type(work), FAILED_RULE))
+        if job.study is not None or (job.exact and (rule or not isinstance(work, Train | Prepare))):
+            self._stay_out(job, reason, rule or _RULES.get(type(work), FAILED_RULE))
             return
         self._report.error = reason
         name = re.sub("(?!^)(?=[A-Z])", " ", type(work).__name__).lower()

@@ -11,7 +11,15 @@ from typing import Final
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
-from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, FAILED_RULE, LOST_RULE, PERMISSION_RULE, SUM_RULE
+from node.core.averaging.round_plan import (
+    CORRUPT_RULE,
+    EGRESS_RULE,
+    FAILED_RULE,
+    LOST_RULE,
+    PERMISSION_RULE,
+    REPEAT_RULE,
+    SUM_RULE,
+)
 from node.core.averaging.sum import RuleError, Total
 from node.engine.training.files import input_name
 from node.engine.training.heartbeat import Heartbeat
@@ -30,7 +38,8 @@ _CAUSES: Final = {
     EGRESS_RULE: "its egress policy no longer allows the job",
     PERMISSION_RULE: "it may no longer use its data",
     SUM_RULE: "no tree can be grown from the sum, as with one class, too few rows, tiny weights or false histograms",
-    CORRUPT_RULE: "another member sent it data that does not match the ledger",
+    CORRUPT_RULE: "another member sent it data that does not match the ledger or the other members' messages",
+    REPEAT_RULE: "a repeated sum had another result, so a participant changed its values",
 }
 
 

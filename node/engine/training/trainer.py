@@ -45,9 +45,7 @@ class Trainer:
         """Produce what this member commits to in the step's round. Raises `LearnerError`, `RuleError` and `OSError`."""
         job, record, store = step.job, step.record, self._services.store
         # The permission may have ended even though the statistics or the update are already on disk.
-        if (why := self._rows.why_not(job)) is not None:
-            raise LearnerError(why)
-        self._services.egress.check_job(job)
+        self._require_permission(step)
         if record.training_round == 0:
             return await self._compute_statistics(step)
         if job.is_evaluating:
@@ -70,6 +68,16 @@ class Trainer:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
         return TrainOutcome(encoded.update.root, encoded.peak_exponent, encoded.clipped, metric)
+
+    def permitted_site(self, step: Step) -> LocalSite:
+        """The site for one more contribution. Raises `LearnerError` unless this member may still make one."""
+        self._require_permission(step)
+        return self._site(step)
+
+    def _require_permission(self, step: Step) -> None:
+        if (why := self._rows.why_not(step.job)) is not None:
+            raise LearnerError(why)
+        self._services.egress.check_job(step.job)
 
     async def evaluate_result(self, step: Step) -> None:
         """Store the metrics of an exact job's last state before the job is done. A failure is only logged."""

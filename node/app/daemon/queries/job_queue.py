@@ -23,7 +23,7 @@ class JobQueue:
             {
                 "id": other.id.hex(),
                 "name": other.name,
-                "training_round": min(other.training_round, other.terms.rounds),
+                "training_round": other.shown_round,
                 "rounds": other.terms.rounds,
                 "members": shared,
             }

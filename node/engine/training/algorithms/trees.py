@@ -14,8 +14,9 @@ from typing import Final, TypeVar
 import numpy as np
 
 from node.base.types import OrgId
-from node.core.averaging.sum import Contribution, Integers, Layout, Total
-from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State
+from node.core.averaging.sum import Contribution, Int32s, Integers, Layout, Total
+from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.interface import Initial, Site, State
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
@@ -48,7 +49,7 @@ _SIZE_AT: Final = len(_MAGIC) + SALT_BYTES
 _PREPROCESSING_AT: Final = _SIZE_AT + 4
 
 
-class Trees(Algorithm):
+class Trees(Chainable):
     """Runs `Boosting` as an exact job."""
 
     def check_terms(self) -> None:
@@ -103,6 +104,10 @@ class Trees(Algorithm):
         return Layout.of(self.job).shortened(_length_after(state.preprocessing, bytes(state.body)))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        words = await self.words(state, site)
+        return Integers(np.pad(words, (0, self.layout(state).length - len(words))))
+
+    async def words(self, state: State, site: Site) -> Int32s:
         job, body = self.job.id, bytes(state.body)
         progress = _progress(state.preprocessing, body)
         every = max(EVALUATE_EVERY_MIN, -(-self._settings.n_estimators // EVALUATIONS_MAX))
@@ -119,13 +124,16 @@ class Trees(Algorithm):
             await asyncio.to_thread(BoostingLog(site.models, job).write, progress, histograms.evaluation)
         except OSError as error:
             site.log(f"cannot record the progress of boosting round {progress.rounds}: {error}")
-        return Integers(np.pad(words, (0, self.layout(state).length - length)))
+        return words
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        return self.after_sum(state, record, total.values())
+
+    def after_sum(self, state: State, record: TrainingRound, total: Int32s) -> State:
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of a tree job must include every participant.")
         boosting = _boosting(state.preprocessing)
-        after = boosting.advance(bytes(state.body), total.values())
+        after = boosting.advance(bytes(state.body), total)
         if not isinstance(after, Forest):
             is_stopped = self.job.stops_after is not None and record.training_round >= self.job.stops_after
             # The model needs one round, whose loss arrives a sum after its trees.

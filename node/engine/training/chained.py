@@ -1,0 +1,215 @@
+"""Runs a round of chained sums: performs the effects of `core.averaging.chained`, up to the round's checkpoint.
+
+A round's log is created before the state that it starts from, and no backup has either. So a member without the log
+has lost it, no longer knows what it has answered, and leaves the job.
+"""
+
+import asyncio
+import hashlib
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, assert_never
+
+from node.base.crypto import digest, shared_secret
+from node.base.ports import BulkRefused, Keyring
+from node.base.types import Digest, OrgId, PublicKey, Tick
+from node.core.averaging import chained
+from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, LOST_RULE, REPEAT_RULE, SUM_RULE
+from node.core.averaging.sum import Int32s, Integers, RuleError
+from node.engine.exchange import Chunks, Served
+from node.engine.training.access import why_no_access
+from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.interface import State
+from node.engine.training.chain_links import ChainLinks
+from node.engine.training.job_cache import cached_query
+from node.engine.training.models import LeaveError, Models
+from node.engine.training.requests import ChainRequest
+from node.engine.training.round_data import RunningRound
+from node.engine.training.secure import JobKeyStore
+from node.engine.training.step import Services, Step
+from node.engine.training.threads import to_thread_if_large
+from node.engine.training.trainer import Trainer
+from node.ledger.contracts import training
+from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, JobView
+from node.ml.ports import LearnerError
+
+LOG_LOST = (
+    "This member has lost its log of the job's sums, as after a restore from a backup. Without it, another participant "
+    "could make it answer other questions in a repeated sum, so it leaves the job. Propose the job again."
+)
+_RULES = {
+    chained.Cause.OTHER_STATE: REPEAT_RULE,
+    chained.Cause.OTHER_WORDS: FAILED_RULE,
+    chained.Cause.EQUIVOCATION: CORRUPT_RULE,
+    chained.Cause.WRONG_SIZE: CORRUPT_RULE,
+    chained.Cause.FORK: CORRUPT_RULE,
+    chained.Cause.DAMAGED_LOG: LOST_RULE,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class ChainedSums:
+    """Runs `RunSums`, and serves its messages. Methods may raise `LearnerError`, `RuleError` and `OSError`."""
+
+    services: Services
+    models: Models
+    trainer: Trainer
+    job_keys: JobKeyStore
+    keyring: Keyring | None
+    node_keys: Callable[[], Mapping[OrgId, PublicKey]]
+    running: Mapping[tuple[Digest, int], RunningRound]
+    on_serving: Callable[[], None]
+
+    def served(self) -> tuple[Served[Any], ...]:
+        """The messages go to the job's participants, each getting only its own."""
+        read_job = cached_query(self.services.state, training.job)
+
+        def why_not(peer: OrgId, request: ChainRequest) -> str | None:
+            job = read_job(request.job)
+            why = why_no_access(job, None, self.services.org, peer)
+            return why or (None if job is not None and job.chained and job.active else "the job runs no chained sums")
+
+        return (Served(ChainRequest, why_not, self._messages),)
+
+    def _messages(self, peer: OrgId, request: ChainRequest) -> Chunks:
+        running = self.running.get((request.job, request.training_round))
+        if running is None or running.data.links is None:
+            raise BulkRefused(f"this member is not running the sums of round {request.training_round}")
+        return running.data.links.serve(peer, request)
+
+    async def run(self, step: Step, reported: Checkpoint | None) -> Checkpoint:
+        """Return the round's checkpoint once every member has stored its state. `reported` is a peer's report."""
+        job, number, services = step.job, step.record.training_round, self.services
+        while True:
+            keys = self._keys_of(job)
+            chain = await self._chain(step, keys)
+            if reported is not None:
+                # An honest member reports only after this member's confirmation, and answers no new attempt.
+                if chain.stored is None or await self._checkpoint(step, chain.stored) != reported:
+                    raise LeaveError("Another member has reported sums that this member never confirmed.", CORRUPT_RULE)
+                return reported
+            peers = services.others(job.terms.participants)
+            async with ChainLinks(job.id, number, peers, services.fetcher, services.entropy) as links:
+                step.running.data.links = links
+                self.on_serving()
+                if (result := await self._drive(step, chain, links, keys)) is not None:
+                    step.running.data.note = None
+                    return await self._checkpoint(step, result)
+
+    def _keys_of(self, job: JobView) -> dict[OrgId, PublicKey]:
+        keys = self.node_keys()
+        # A participant that has left the network has no key. The round reports it, which ends the job.
+        return {org: keys.get(org, PublicKey(bytes(32))) for org in job.terms.participants}
+
+    async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey]) -> chained.Chain[State]:
+        job, record, services = step.job, step.record, self.services
+        if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
+            raise LeaveError(LOG_LOST, LOST_RULE)
+        base, _ = await self.models.base(step, None)
+        if self.keyring is None or (signer := self.keyring.signer(keys[services.org])) is None:
+            raise LearnerError("This member cannot sign its sums, because it does not have its current node key.")
+        secrets = {}
+        if job.aggregation.secure:
+            key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
+            secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
+        setup = chained.Setup(
+            org=services.org,
+            chain_id=b"",
+            job=job.id,
+            training_round=record.training_round,
+            base=record.base,
+            salt=digest("lepton/chained/salt", base.state.header),
+            keys=keys,
+            secrets=secrets,
+            words_max=job.length,
+            sums_max=min(CHAINED_SUMS_MAX, job.terms.rounds - job.sums),
+        )
+        return chained.Chain(setup, base.state, log, signer, services.entropy)
+
+    async def _drive(
+        self, step: Step, chain: chained.Chain[State], links: ChainLinks, keys: Mapping[OrgId, PublicKey]
+    ) -> chained.Checkpoint | None:
+        """Run until the round's result is confirmed. Returns None if a node key has changed."""
+        outcomes, data, is_stopping = deque[chained.Input[State]]([Tick()]), step.running.data, False
+        while True:
+            if not is_stopping and _is_stopped_later(step):
+                is_stopping = True
+                outcomes.appendleft(chained.CheckpointWanted())
+            data.awaited = () if outcomes else tuple(chain.waiting_for)
+            input_ = outcomes.popleft() if outcomes else await links.receive()
+            data.awaited = ()
+            if isinstance(input_, chained.Connected | chained.Contributed) and self._keys_of(step.job) != keys:
+                return None
+            size = input_.words.nbytes * len(keys) if isinstance(input_, chained.Contributed) else 0
+            effects = await to_thread_if_large(size, self._step, chain, input_)
+            # The peers need not wait for this member's computation to get its messages.
+            for effect in sorted(effects, key=lambda effect: isinstance(effect, chained.Contribute | chained.Advance)):
+                if isinstance(effect, chained.Finished):
+                    return effect.checkpoint
+                if (outcome := await self._perform(step, links, effect)) is not None:
+                    outcomes.append(outcome)
+
+    def _step(self, chain: chained.Chain[State], input_: chained.Input[State]) -> list[chained.Effect[State]]:
+        return chain.step(input_, now=self.services.clock.now())
+
+    async def _perform(
+        self, step: Step, links: ChainLinks, effect: chained.Effect[State]
+    ) -> chained.Input[State] | None:
+        job, number, services = step.job, step.record.training_round, self.services
+        match effect:
+            case chained.Send(peer, message):
+                links.send(peer, message)
+            case chained.Contribute(state):
+                words = await self._algorithm(job).words(state, self.trainer.permitted_site(step))
+                return chained.Contributed(Integers(words).values(0, len(words)))
+            case chained.Advance(state, total):
+                return await asyncio.to_thread(self._advance, step, state, total)
+            case chained.WriteLog(offset, record):
+                await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
+            case chained.Store(state):
+                self.models.latest[job.id] = await asyncio.to_thread(self.models.write, job, number, state)
+                if state.ending is not None:
+                    await self.trainer.evaluate_result(step)
+            case chained.Restarted():
+                links.discard()
+            case chained.PeerFault(peer, reason):
+                links.reset(peer)
+                note = f"{job.name} repeats its latest sums, because a message from {peer} was invalid: {reason}."
+                if note != step.running.data.note:
+                    services.log(note)
+                step.running.data.note = note
+            case chained.Failed(cause, reason):
+                raise LeaveError(reason, _RULES[cause])
+            case chained.Finished():
+                raise AssertionError("`_drive` returns it")
+            case _:
+                assert_never(effect)
+        return None
+
+    def _advance(self, step: Step, state: State, total: Int32s) -> chained.Advanced[State]:
+        """Blocking."""
+        try:
+            after = self._algorithm(step.job).after_sum(state, step.record, total)
+        except (LearnerError, RuleError) as error:
+            raise LeaveError(str(error), SUM_RULE) from error
+        hashed = hashlib.sha256(after.header)
+        hashed.update(after.body)
+        return chained.Advanced(after, Digest(hashed.digest()), after.ending is not None)
+
+    def _algorithm(self, job: JobView) -> Chainable:
+        algorithm = self.services.algorithm(job)
+        assert isinstance(algorithm, Chainable), "`algorithm_of` rejects other chained jobs"
+        return algorithm
+
+    async def _checkpoint(self, step: Step, result: chained.Checkpoint) -> Checkpoint:
+        job, number, model = step.job, step.record.training_round, result.state
+        # Only the last state is a model file.
+        is_final = await asyncio.to_thread(self.services.store.find_model, job.id, number, model) is not None
+        return Checkpoint(job.id, number, model, job.sums + result.sums, result.transcript, is_final)
+
+
+def _is_stopped_later(step: Step) -> bool:
+    """Whether the job was stopped during this round. Members learn that at different sums, so the next one ends it."""
+    stops_after = (step.job if step.running.view is None else step.running.view.job).stops_after
+    return stops_after is not None and stops_after > step.record.training_round

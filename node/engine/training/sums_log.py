@@ -1,0 +1,37 @@
+"""The file in which a member records each chained sum of a round before it contributes to it."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.base.machine import sync_file
+from node.edge.storage.files import PRIVATE_MODE, write_atomically
+
+
+@dataclass(frozen=True, slots=True)
+class SumsLog:
+    """Its records are salted digests, so it is not encrypted. Methods block, and raise `OSError`."""
+
+    path: Path
+
+    def create(self) -> None:
+        """Store an empty log, unless there is one."""
+        if not self.path.exists():
+            write_atomically(self.path, b"", mode=PRIVATE_MODE)
+
+    def read(self) -> bytes | None:
+        """The records; None if the log is lost."""
+        try:
+            with self.path.open("r+b") as file:
+                # The previous process may have died between a write and its sync.
+                sync_file(file.fileno())
+                return file.read()
+        except FileNotFoundError:
+            return None
+
+    def write(self, offset: int, record: bytes) -> None:
+        """Write a record, and sync it."""
+        with self.path.open("r+b") as file:
+            file.seek(offset)
+            file.write(record)
+            file.flush()
+            sync_file(file.fileno())
