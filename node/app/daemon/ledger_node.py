@@ -35,6 +35,7 @@ from node.engine.replica import Replica
 from node.engine.submitter import Submitter
 from node.engine.supervisor import Supervisor
 from node.engine.sync import SnapshotSync, Terms
+from node.engine.training.sums_log import delete_sums_logs
 from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import touches
 from node.ledger.contracts.evidence import Report
@@ -109,6 +110,9 @@ class LedgerNode(ABC):
             make_private_folder(folder)
         vote_log = FileVoteLog.open(self._folder.votes, self.chain)
         self._stack.push_async_callback(vote_log.close)
+        if vote_log.silence is None:
+            # No backup has the vote log. This must happen before a new one is created.
+            delete_sums_logs(self._folder.inputs)
         self.store = await SqliteStore.open(self._folder.ledger, self.chain, genesis_writes(self._genesis))
         self._stack.push_async_callback(self.store.close)
         self._assemble(vote_log)

@@ -1,8 +1,4 @@
-"""Runs a round of chained sums: performs the effects of `core.averaging.chained`, up to the round's checkpoint.
-
-A round's log is created before the state that it starts from, and no backup has either. So a member without the log
-has lost it, no longer knows what it has answered, and leaves the job.
-"""
+"""Runs a round of chained sums: performs the effects of `core.averaging.chained`, up to the round's checkpoint."""
 
 import asyncio
 import hashlib
@@ -35,8 +31,8 @@ from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, JobView
 from node.ml.ports import LearnerError
 
 LOG_LOST = (
-    "This member has lost its log of the job's sums, as after a restore from a backup. Without it, another participant "
-    "could make it answer other questions in a repeated sum, so it leaves the job. Propose the job again."
+    "This member was restored from a backup, or has lost its log of the job's sums. Without the current log, repeated "
+    "sums could reveal more about its rows, so it leaves the job. Propose the job again."
 )
 _RULES = {
     chained.Cause.OTHER_STATE: REPEAT_RULE,

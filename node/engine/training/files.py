@@ -30,7 +30,7 @@ from node.edge.storage.files import (
     write_parts_atomically,
 )
 from node.engine.training.records import read_record, record
-from node.engine.training.sums_log import SumsLog
+from node.engine.training.sums_log import LOG_SUFFIX, SumsLog
 from node.engine.training.updates import OwnUpdate, open_update, write_update
 from node.engine.training.write_behind import PendingWrite, write_behind
 from node.learning.worker.local_state import prune_local
@@ -43,7 +43,6 @@ METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 OPTIMIZER_SUFFIX = ".optimizer"
 """The state of the server optimizer has the name of its model, with this suffix."""
-_LOG_SUFFIX = ".log"
 _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
@@ -169,10 +168,10 @@ class TrainingFiles:
 
     def sums_log(self, job: Digest, training_round: int) -> SumsLog:
         """The log of a round's chained sums. It is deleted with the round's other inputs."""
-        return SumsLog((self._inputs / input_name(job, training_round, "sums")).with_suffix(_LOG_SUFFIX))
+        return SumsLog((self._inputs / input_name(job, training_round, "sums")).with_suffix(LOG_SUFFIX))
 
     def _inputs_of(self, short_id: str) -> list[Path]:
-        return [path for path in self._inputs.glob(f"{short_id}-*") if path.suffix in (".sealed", _LOG_SUFFIX)]
+        return [path for path in self._inputs.glob(f"{short_id}-*") if path.suffix in (".sealed", LOG_SUFFIX)]
 
     def jobs_with_inputs(self) -> set[str]:
         """The short ids of the jobs that have encrypted files."""

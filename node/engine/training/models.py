@@ -191,7 +191,7 @@ class Models:
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
-        if job.chained and state.ending is None:
+        if job.chained and training_round and state.ending is None:
             store.sums_log(job.id, training_round + 1).create()
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)

@@ -1,10 +1,17 @@
-"""The file in which a member records each chained sum of a round before it contributes to it."""
+"""The file in which a member records each chained sum of a round before it contributes to it.
+
+The first round's log is created with the member's statistics, and each later one while the previous log exists. So a
+log that is missing was lost, and is never replaced by an empty one.
+"""
 
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from node.base.machine import sync_file
-from node.edge.storage.files import PRIVATE_MODE, write_atomically
+from node.edge.storage.files import PRIVATE_MODE, sync_folder, write_atomically
+
+LOG_SUFFIX: Final = ".log"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,3 +42,10 @@ class SumsLog:
             file.write(record)
             file.flush()
             sync_file(file.fileno())
+
+
+def delete_sums_logs(inputs: Path) -> None:
+    """Delete the logs in a folder that was restored from a backup, since they lack the later sums. Raises `OSError`."""
+    for path in inputs.glob(f"*{LOG_SUFFIX}"):
+        path.unlink()
+    sync_folder(inputs)

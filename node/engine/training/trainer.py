@@ -97,6 +97,8 @@ class Trainer:
         if statistics is None:
             site = self._site(step)
             statistics = SaltedStatistics(site.seed, await algorithm.summarize(site))
+            if step.job.chained:
+                await asyncio.to_thread(self._services.store.sums_log(step.job.id, 1).create)
             await asyncio.to_thread(self._services.store.write_statistics, step.job.id, statistics)
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
