@@ -142,6 +142,15 @@ def _serve(
     process.main()
 
 
+class MemoryCarry:
+    """Implements `Carry`. No simulated site is ever dropped."""
+
+    due = b""
+
+    def keep(self, carry: bytes) -> None:
+        self.due = carry
+
+
 class SimulatedSite:
     """Implements `Site`. Create it before any thread starts, because it forks."""
 
@@ -156,7 +165,7 @@ class SimulatedSite:
         self.evaluations: dict[int, Evaluation] = {}
         self.losses: dict[int, float] = {}
         self.warnings: list[str] = []
-        self._seed = job.request.seed
+        self._seed, self._carry = job.request.seed, MemoryCarry()
         self.worker = SiteWorker(speaker, job, data.path, self.outputs)
 
         async def read_as(_job: Digest) -> Sequence[str]:
@@ -184,6 +193,9 @@ class SimulatedSite:
     def secret(self, purpose: str) -> bytes:
         # Nothing is secret here, and a run can be repeated.
         return hashlib.sha256(f"{self._seed}/{self.org}/{self.training_round}/{purpose}".encode()).digest()
+
+    async def carry(self) -> MemoryCarry:
+        return self._carry
 
     async def record_loss(self, loss: float) -> None:
         self.losses[self.training_round] = loss

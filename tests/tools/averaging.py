@@ -9,7 +9,7 @@ from node.core.averaging.fedavg import Buffers, Quantizer, apply_sums
 from node.core.averaging.fedavg.buffers import NO_BUFFERS
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Result, Total, reduce_range
-from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack8, unpack24
+from node.core.averaging.sum.integers import VALUE_BITS, Int32s, allocate, pack24, unpack24, unpack_narrow
 from node.ledger.contracts.training import LeafHash
 
 SEED = bytes(range(32))
@@ -37,7 +37,8 @@ def values_of(update: CommittedUpdate) -> Int32s:
     layout, parts = update.layout, []
     for block in layout.blocks(0, layout.count):
         packed = update.leaves(block.start, block.stop)
-        parts.append(unpack8(packed, layout.leaf, VALUE_BITS) if block.is_narrow else unpack24(packed))
+        bits = layout.aggregation.bits
+        parts.append(unpack_narrow(packed, layout.leaf, VALUE_BITS, bits) if block.is_narrow else unpack24(packed))
     return np.concatenate(parts)
 
 

@@ -72,12 +72,14 @@ class VectorFedAvg(FedAvg):
 
     def open(self, file: bytes) -> State:
         preprocessing, parameters = open_model(file)
-        optimizer = Digest(file[8 + len(preprocessing) : len(file) - len(parameters)]) or None
-        return State(parameters, file[: len(file) - len(parameters)], preprocessing, optimizer_digest=optimizer)
+        header, named = file[: len(file) - len(parameters)], file[8 + len(preprocessing) : len(file) - len(parameters)]
+        scales = named[: int(self.job.aggregation.has_scales)]
+        optimizer = Digest(named[len(scales) :]) or None
+        return State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
 
-    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None) -> bytes:
-        digest = optimizer or b""
-        return bytes([len(digest)]) + len(preprocessing).to_bytes(7, "big") + preprocessing + digest
+    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
+        named = scales + (optimizer or b"")
+        return bytes([len(named)]) + len(preprocessing).to_bytes(7, "big") + preprocessing + named
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers()

@@ -61,7 +61,7 @@ from node.ledger.contracts.training import (
     why_not_aggregation,
     why_not_early_start,
 )
-from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE
+from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
 from node.ledger.contracts.training.exact_types import EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
@@ -357,6 +357,8 @@ class JobProposal:
             raise JobFileError(TOO_NEW)
         if self.options.server_optimizer is not None and protocol < SERVER_OPTIMIZER_SINCE:
             raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
+        if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:
+            raise JobFileError("bits = 16 needs protocol version 4; to adopt it, run: lepton network upgrade")
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"

@@ -40,7 +40,7 @@ class AggregationTable(StrictModel):
     secure: bool | Literal["auto"] = False
     """Secure aggregation. `"auto"` is on with 4 or more participants, unless another setting rules it out.
 
-    Needs a `minimum` of at least 3, and excludes robust rules and `bits`.
+    Needs a `minimum` of at least 3, and excludes robust rules and `bits = 8`.
     """
     rule: Literal["fedavg", "trimmed_mean", "median"] = "fedavg"
     """How updates are combined. `trimmed_mean` and `median` are robust rules."""
@@ -49,12 +49,16 @@ class AggregationTable(StrictModel):
 
     Needs 3f + 1 participants and a `minimum` of 2f + 1.
     """
-    bits: Literal[8] | None = None
-    """8 sends one byte per value, except for buffers and very small models. Default: full precision."""
+    bits: Literal[8, 16] | None = None
+    """The width of a value in updates and sums, except for buffers and very small models. Default: full precision.
+
+    16 halves a secure job's traffic. It needs protocol version 4, and excludes `[privacy]`. 8 excludes `secure`.
+    """
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 
-    Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large.
+    Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large. With
+    `bits = 16`, it starts at about 2⁻¹³ of that among four members, and doubles in each round while changes are small.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
     """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for
@@ -92,8 +96,8 @@ class AggregationTable(StrictModel):
     @field_validator("bits", mode="before")
     @classmethod
     def _check_bits(cls, value: object) -> object:
-        if type(value) is not int or value != 8:
-            raise ValueError("must be 8; omit it for full precision")
+        if type(value) is not int or value not in (8, 16):
+            raise ValueError("must be 8 or 16; omit it for full precision")
         return value
 
     @model_validator(mode="after")
@@ -151,7 +155,7 @@ class AggregationTable(StrictModel):
         """The setting that needs unmasked values, if any."""
         if self.rule != "fedavg":
             return f'rule = "{self.rule}"'
-        return "" if self.bits is None else f"bits = {self.bits}"
+        return "bits = 8" if self.bits == 8 else ""
 
     def resolve_secure(self, count: int, minimum: int | None, *, supported: bool) -> tuple[bool, str]:
         """Decide whether a job of `count` participants is secure. For "auto", also return the reason.

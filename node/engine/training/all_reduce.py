@@ -128,10 +128,10 @@ class AllReduce:
         return list(map(self._services.algorithm(step.job).weight, contributors))
 
     async def _layout(self, step: Step, previous: RunningRound | None) -> Layout:
-        """The leaves of an 8-bit job and of an exact one depend on the model, which this member may have to await."""
+        """The leaves of a narrow job and of an exact one depend on the model, which this member may have to await."""
         job, data = step.job, step.running.data
-        if not job.exact:
-            return (await self._models.base(step, previous))[1] if job.aggregation.bits == 8 else Layout.of(job)
+        if not job.exact and not job.aggregation.is_narrow:
+            return Layout.of(job)
         # Loading the base state later in the round would evict the next one.
         if data.layout is None:
             data.layout = (await self._models.base(step, previous))[1]

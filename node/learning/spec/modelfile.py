@@ -37,6 +37,7 @@ from node.ml.ports import LearnerError
 
 METADATA_KEY: Final = "lepton"
 OPTIMIZER_KEY: Final = "optimizer_state"
+SCALES_KEY: Final = "update_scales"
 FROZEN_KEY: Final = "frozen"
 FOREST_TENSOR: Final = "forest"
 HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
@@ -51,11 +52,13 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
     return model_header(preprocessing_json, parameters) + parameters
 
 
-def model_header(preprocessing_json: bytes, parameters: bytes, optimizer: Digest | None = None) -> bytes:
+def model_header(
+    preprocessing_json: bytes, parameters: bytes, optimizer: Digest | None = None, scales: bytes = b""
+) -> bytes:
     """Return what precedes the parameters in a model file, exactly as safetensors writes it.
 
     The library would copy the model twice, and block all other threads meanwhile. `optimizer` is the SHA-256 of the
-    server optimizer's state, which is a separate file.
+    server optimizer's state, which is a separate file. `scales` has a byte for each tensor in a secure 16-bit job.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
@@ -66,7 +69,7 @@ def model_header(preprocessing_json: bytes, parameters: bytes, optimizer: Digest
     else:
         finite_parameters(preprocessing, parameters, "The model")
         entries = _header_entries(preprocessing.layout)
-    named = {} if optimizer is None else {OPTIMIZER_KEY: optimizer.hex()}
+    named = {key: value.hex() for key, value in ((OPTIMIZER_KEY, optimizer), (SCALES_KEY, scales)) if value}
     header = {"__metadata__": {METADATA_KEY: preprocessing_json.decode("ascii"), **named}, **entries}
     text = json.dumps(header, ensure_ascii=False, separators=(",", ":")).encode()
     text += b" " * (-len(text) % 8)
@@ -143,6 +146,14 @@ def optimizer_digest(file: bytes) -> Digest | None:
     return None if named is None else Digest(bytes.fromhex(named))
 
 
+def update_scales(file: bytes) -> bytes:
+    """The scales for the updates of a model, if its file states any. Raises `LearnerError`."""
+    try:
+        return bytes.fromhex(_read_header(file)[1].get("__metadata__", {}).get(SCALES_KEY, ""))
+    except (TypeError, ValueError) as error:
+        raise LearnerError(f"The model file is corrupt: its `{SCALES_KEY}` are not hexadecimal.") from error
+
+
 def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
     """Return a start file's tensor shapes and parameters. Raises `LearnerError` unless it matches `start`."""
     require_start(file, start)
@@ -210,7 +221,7 @@ def preprocessing_of(path: Path) -> bytes:
 
 def _pop_preprocessing(header: dict[str, Any]) -> bytes:
     metadata = header.pop("__metadata__", None)
-    if not isinstance(metadata, dict) or metadata.keys() - {OPTIMIZER_KEY} != {METADATA_KEY}:
+    if not isinstance(metadata, dict) or metadata.keys() - {OPTIMIZER_KEY, SCALES_KEY} != {METADATA_KEY}:
         raise LearnerError("The file is not a Lepton model: it has no preprocessing metadata.")
     return str(metadata[METADATA_KEY]).encode("utf-8", "replace")
 

@@ -1,6 +1,7 @@
 """The arithmetic of FedAvg: from a trained model to integers, and from their sum to the next model.
 
 - `quantization` and `dither`: a model's change as fixed-point integers.
+- `scales` and `narrowing`: those integers in 16 bits, for secure jobs.
 - `application`: the new model, with server momentum or a server optimizer.
 - `buffers`, `moments` and `robust_statistics`: pooling of BatchNorm statistics.
 - `vectors` and `norms`: flat float32 models, and the norms of their updates.

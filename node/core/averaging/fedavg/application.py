@@ -12,7 +12,7 @@ from node.core.averaging.fedavg.moments import Moments, added_values
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, RuleError
-from node.core.averaging.sum.reduction import Total
+from node.core.averaging.sum.reduction import Sums
 
 ServerStep = Callable[[slice, NDArray[np.float64]], NDArray[np.float64]]
 """Turns the average change of the block at this position into the model's step."""
@@ -20,7 +20,7 @@ ServerStep = Callable[[slice, NDArray[np.float64]], NDArray[np.float64]]
 
 def apply_sums(
     base: Float32s,
-    total: Total,
+    total: Sums,
     exponent: int,
     out: Float32s,
     *,
@@ -40,7 +40,7 @@ def apply_sums(
 
 def apply_in_parts(
     base: Float32s,
-    total: Total,
+    total: Sums,
     exponent: int,
     out: Float32s,
     buffers: Buffers,

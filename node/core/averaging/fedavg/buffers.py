@@ -16,7 +16,7 @@ class Buffers:
     """Where the buffers are in a model's flat vector."""
 
     spans: tuple[Span, ...] = ()
-    """All buffers. They bypass the server optimizer, and keep all their bits in an 8-bit job."""
+    """All buffers. They bypass the server optimizer, and keep all their bits in an 8-bit or 16-bit job."""
     pooled: tuple[NormLayer, ...] = ()
     """The layers whose statistics are sent as moments."""
     fine: tuple[Span, ...] = ()
@@ -27,10 +27,14 @@ class Buffers:
         """How many more values an update has than the model."""
         return added_values(self.pooled) + sum(span.stop - span.start for span in self.fine)
 
-    def wide(self, length: int) -> tuple[tuple[int, int], ...]:
-        """`Layout.wide` for updates with `length` values."""
+    def wide(self, length: int, bits: int = 8) -> tuple[tuple[int, int], ...]:
+        """`Layout.wide` for updates with `length` values.
+
+        The positions of pooled statistics hold only zeros. They are wide in 8-bit jobs, as in earlier releases.
+        """
+        zeros = {start for layer in self.pooled for start in (layer.mean, layer.variance) if bits == 16}
         appended = [(length - self.added, length)] if self.added else []
-        return (*((span.start, span.stop) for span in self.spans), *appended)
+        return (*((span.start, span.stop) for span in self.spans if span.start not in zeros), *appended)
 
 
 NO_BUFFERS: Final = Buffers()

@@ -9,13 +9,13 @@ from node.core.averaging.fedavg.buffers import Buffers
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS
 from node.core.averaging.sum.layout import BLOCK_VALUES
-from node.core.averaging.sum.reduction import Total
+from node.core.averaging.sum.reduction import Sums
 
 TOLERANCE = 1e-3
 """Covers the rounding of BatchNorm moments, relative to the norm."""
 
 
-def least_norm(base: Float32s, own: Total, exponent: int, buffers: Buffers) -> float:
+def least_norm(base: Float32s, own: Sums, exponent: int, buffers: Buffers) -> float:
     """The L2 norm of the change in one update (see `Total.of_one`), less all that rounding and dither may have added.
 
     So it never exceeds a limit to which the update was clipped. Raises `RuleError`.

@@ -11,7 +11,6 @@ VALUE_BITS = 22
 VALUE_MIN = -(1 << VALUE_BITS - 1)
 VALUE_MAX = (1 << VALUE_BITS - 1) - 1
 SUM_BITS = 31
-NARROW_MAX = 127
 
 Int32s = NDArray[np.int32]
 Buffer = bytes | memoryview
@@ -43,25 +42,27 @@ def unpack24(packed: Buffer, bits: int = VALUE_BITS) -> Int32s:
     return values
 
 
-def pack8(values: Int32s, leaf: int, bits: int, out: memoryview, *, toward_zero: bool = False) -> None:
-    """Write whole leaves of `bits`-bit values to `out`: for each leaf a shift, then `value / 2^shift` as int8.
+def pack_narrow(
+    values: Int32s, leaf: int, bits: int, narrow_bits: int, out: memoryview, *, toward_zero: bool = False
+) -> None:
+    """Write whole leaves of `bits`-bit values to `out`: for each a shift, then `value / 2^shift`, all in `narrow_bits`.
 
     Each leaf gets the smallest shift that its values fit. Rounding is half to even, and the same on every machine.
     """
-    rows, packed = values.reshape(-1, leaf), np.frombuffer(out, np.int8).reshape(-1, 1 + leaf)
-    peaks = np.maximum(rows.max(axis=1), -rows.min(axis=1)).tolist()
-    shifts = [min(max(peak.bit_length() - 7, 0), bits - 8) for peak in peaks]
+    rows, packed = values.reshape(-1, leaf), np.frombuffer(out, f"<i{narrow_bits // 8}").reshape(-1, 1 + leaf)
+    peaks, most = np.maximum(rows.max(axis=1), -rows.min(axis=1)).tolist(), (1 << narrow_bits - 1) - 1
+    shifts = [min(max(peak.bit_length() - narrow_bits + 1, 0), bits - narrow_bits) for peak in peaks]
     scaled = rows.astype(np.float32)
     scaled *= np.array([[1 / (1 << shift)] for shift in shifts], np.float32)
     (np.trunc if toward_zero else np.rint)(scaled, out=scaled)
-    if any(peak > NARROW_MAX << shift for peak, shift in zip(peaks, shifts, strict=True)):
-        np.clip(scaled, -NARROW_MAX, NARROW_MAX, out=scaled)
+    if any(peak > most << shift for peak, shift in zip(peaks, shifts, strict=True)):
+        np.clip(scaled, -most, most, out=scaled)
     packed[:, 0], packed[:, 1:] = shifts, scaled
 
 
-def unpack8(packed: Buffer, leaf: int, bits: int) -> Int32s:
-    """Invert `pack8`, except for its rounding. A shift that would exceed `bits` counts as the largest that doesn't."""
-    rows = np.frombuffer(packed, np.int8).reshape(-1, 1 + leaf)
+def unpack_narrow(packed: Buffer, leaf: int, bits: int, narrow_bits: int) -> Int32s:
+    """Invert `pack_narrow`, except for its rounding. A shift beyond `bits` counts as the largest that fits them."""
+    rows = np.frombuffer(packed, f"<i{narrow_bits // 8}").reshape(-1, 1 + leaf)
     values = rows[:, 1:].astype(np.int32)
-    values <<= np.minimum(rows[:, :1].view(np.uint8), bits - 8).astype(np.int32)
+    values <<= np.minimum(rows[:, :1].view(f"<u{narrow_bits // 8}"), bits - narrow_bits).astype(np.int32)
     return values.reshape(-1)

@@ -6,12 +6,13 @@ in blocks that fit in the CPU cache.
 | job        | slot of an update | slot of a sum |
 |------------|-------------------|---------------|
 | 24 bits    | 3 bytes           | 4 bytes       |
+| 16 bits    | 2 bytes           | 2 bytes       |
 | 8 bits     | 1 byte            | 1 byte        |
 | secure     | 4 bytes           | 4 bytes       |
 | 32 bits    | 3 bytes, hashed as 4 | 4 bytes    |
 
-In 8-bit jobs, each *narrow* leaf begins with a byte for its scale. Leaves with padding or `wide` values are not
-narrow, and are encoded as in 24-bit jobs.
+In 8-bit and 16-bit jobs, each *narrow* leaf begins with a slot for its scale. If it is masked, it instead ends with a
+checksum of four bytes. Leaves with padding or `wide` values are not narrow, and are encoded as at full precision.
 """
 
 from bisect import bisect_right
@@ -29,8 +30,8 @@ BLOCK_VALUES = 1 << 16
 CHUNK_VALUES = 1984 * LEAF_VALUES
 """Slots per chunk, which keeps it below 2 MiB even as int32 with salts and proof. Each chunk costs several thread
 switches: with chunks under half this size, averaging takes 1.7 times as long."""
-NARROW_CHUNK_FACTOR = 3
-"""A chunk of narrow leaves has this many times as many slots."""
+NARROW_CHUNK_FACTORS = {8: 3.0, 16: 1.875}
+"""By width: a chunk of narrow leaves has this many times as many slots. At 2, the salts would exceed the limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +53,7 @@ class Layout:
     leaf: int = LEAF_VALUES
     aggregation: Aggregation = field(default_factory=Aggregation)
     wide: tuple[tuple[int, int], ...] = ()
-    """The values [start, stop) that keep all their bits in an 8-bit job."""
+    """The values [start, stop) that keep all their bits in an 8-bit or 16-bit job."""
     leaf_hash: LeafHash = LeafHash.SHA256
 
     @classmethod
@@ -82,6 +83,10 @@ class Layout:
         """Whether an update's leaves are widened for hashing, as in jobs that were proposed without a width."""
         return self.aggregation.bits == 32 and not self.aggregation.secure
 
+    def is_narrow(self, leaf: int) -> bool:
+        """Whether the leaf with this index has 8 or 16 bits per value."""
+        return self._narrow_count(leaf, leaf + 1) == 1
+
     def update_bytes(self, start: int, stop: int) -> int:
         """The size of an update's leaves [start, stop)."""
         return self._bytes(start, stop, 4 if self.aggregation.secure else 3)
@@ -93,8 +98,9 @@ class Layout:
     def chunks(self, start: int, stop: int) -> list[tuple[int, int]]:
         """Split the leaves [start, stop) into chunks. Starting at a later chunk gives the same bounds."""
         bounds, step = [], CHUNK_VALUES // self.leaf
+        narrow_step = int(NARROW_CHUNK_FACTORS.get(self.aggregation.bits, 1) * step)
         while start < stop:
-            end = min(start + NARROW_CHUNK_FACTOR * step, stop)
+            end = min(start + narrow_step, stop)
             if self._narrow_count(start, end) < end - start:
                 end = min(start + step, stop)
             bounds.append((start, end))
@@ -104,15 +110,16 @@ class Layout:
     def blocks(self, start: int, stop: int) -> Iterator[Block]:
         """Split the leaves [start, stop) into blocks."""
         while start < stop:
-            end, is_narrow = min(start + BLOCK_VALUES // self.leaf, stop), self._narrow_count(start, start + 1) == 1
+            end, is_narrow = min(start + BLOCK_VALUES // self.leaf, stop), self.is_narrow(start)
             if (change := bisect_right(self._changes, start)) < len(self._changes):
                 end = min(end, self._changes[change])
             yield Block(start, end, is_narrow)
             start = end
 
     def _bytes(self, start: int, stop: int, slot_bytes: int) -> int:
-        narrow = self._narrow_count(start, stop)
-        return narrow * (1 + self.leaf) + (stop - start - narrow) * self.leaf * slot_bytes
+        narrow, size = self._narrow_count(start, stop), self.aggregation.bits // 8
+        narrow_bytes = self.leaf * size + (4 if self.aggregation.secure else size)
+        return narrow * narrow_bytes + (stop - start - narrow) * self.leaf * slot_bytes
 
     def _narrow_count(self, start: int, stop: int) -> int:
         return self._narrow_before[stop] - self._narrow_before[start] if self._is_narrow else 0
@@ -120,7 +127,7 @@ class Layout:
     @cached_property
     def _is_narrow(self) -> list[bool]:
         """Whether each leaf is narrow; empty if none can be."""
-        if self.aggregation.bits != 8 or self.width < self.leaf:
+        if not self.aggregation.is_narrow or self.width < self.leaf:
             return []
         is_narrow = [at < self.length // self.leaf for at in range(self.count)]
         for start, stop in self.wide:

@@ -3,6 +3,7 @@
 Modulo 2^32, a member adds to its weighted update the keystream of its self seed, and adds or subtracts the
 keystream of each pairwise seed. Pairwise masks among contributors cancel in the sum. The remaining masks are removed
 with seeds that `shares` reconstructs. All methods work on one block of a vector, so no whole vector is ever copied.
+Each byte of an update is masked by the keystream's byte at the same position, also in the 16-bit leaves of `ring`.
 
 Bonawitz et al., "Practical Secure Aggregation for Privacy-Preserving Machine Learning", CCS 2017.
 """
@@ -16,6 +17,7 @@ from numpy.typing import NDArray
 
 from node.base.types import OrgId
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s
+from node.core.averaging.sum.ring import RingLeaves, add_ring, unpack_ring
 from node.core.averaging.sum.shares import Seeds, UnmaskError
 
 STEPS_MAX: Final = 1 << VALUE_BITS - 1
@@ -34,8 +36,12 @@ class Masker:
         self._masks = _Masks([(seed, _sign(org, peer)) for peer, seed in seeds.items()])
 
     def mask(self, values: Int32s, offset: int) -> None:
-        """Mask a block in place. `offset` is its position in the update's leaves, in values."""
+        """Mask a block in place. `offset` is its position in the update's leaves, in units of four bytes."""
         self._masks.add_to(values, offset)
+
+    def mask_ring(self, leaves: RingLeaves, offset: int) -> None:
+        """Like `mask`, for narrow leaves."""
+        self._masks.add_to_ring(leaves, offset)
 
 
 class Unmasker:
@@ -49,7 +55,7 @@ class Unmasker:
         self._limit = STEPS_MAX * weight
 
     def unmask(self, masked: Int32s, offset: int) -> Int32s:
-        """Return a block of the weighted sum. `offset` is its position in the leaves, in values.
+        """Return a block of the weighted sum. `offset` is as in `Masker.mask`.
 
         Raises `UnmaskError` if honest updates cannot have this sum. A wrong mask fails this check for at least half
         of all values. A malicious contributor that stays within the range is not detected.
@@ -59,6 +65,12 @@ class Unmasker:
         if values.size and max(-int(values.min()), int(values.max())) > self._limit:
             raise UnmaskError("the unmasked sum is out of range: a participant sent a wrong mask, update or sum")
         return values
+
+    def unmask_ring(self, masked: RingLeaves, offset: int) -> Int32s:
+        """Like `unmask`, for narrow leaves. A wrong mask fails each leaf's checksum, except with probability 2^-32."""
+        leaves = masked.view(np.uint8).copy().view(masked.dtype)
+        self._masks.add_to_ring(leaves, offset)
+        return unpack_ring(leaves)
 
 
 class Keystream:
@@ -87,7 +99,7 @@ class Keystream:
 
 
 class _Masks:
-    """A signed sum of keystreams, read as little-endian int32."""
+    """A signed sum of keystreams, read as little-endian integers."""
 
     def __init__(self, signed_seeds: Sequence[tuple[bytes, int]]) -> None:
         self._streams = [(Keystream(seed), np.add if sign > 0 else np.subtract) for seed, sign in signed_seeds]
@@ -99,6 +111,11 @@ class _Masks:
             piece = values[at : at + _PIECE_VALUES]
             for stream, apply in self._streams:
                 apply(piece, stream.read(4 * (offset + at), piece.nbytes, self._buffer).view("<i4"), out=piece)
+
+    def add_to_ring(self, leaves: RingLeaves, offset: int) -> None:
+        buffer = np.empty(leaves.nbytes + _AES_BLOCK_BYTES, np.uint8)
+        for stream, apply in self._streams:
+            add_ring(leaves, stream.read(4 * offset, leaves.nbytes, buffer).view(leaves.dtype), apply)
 
 
 def _sign(org: OrgId, peer: OrgId) -> int:

@@ -15,12 +15,13 @@ from node.core.averaging.sum.integers import (
     Int32s,
     RuleError,
     allocate,
-    pack8,
     pack24,
+    pack_narrow,
 )
 from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import CommittedUpdate
 from node.core.averaging.sum.masks import Masker
+from node.core.averaging.sum.ring import pack_ring
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import EXPONENT_MIN
 
@@ -32,7 +33,7 @@ class Contribution(ABC):
     is_weighted = False
     """Whether the values for a secure job are already multiplied by the member's weight."""
     toward_zero = False
-    """Whether an 8-bit job truncates the values instead of rounding them."""
+    """Whether a narrow leaf without masks truncates the values instead of rounding them."""
     clipped = 0
     """See `Encoded`. Like `peak_exponent`, it is read after the last block."""
 
@@ -44,6 +45,9 @@ class Contribution(ABC):
     @abstractmethod
     def values(self, start: int, stop: int) -> Int32s:
         """A new array with the values [start, stop), as far as there are any. Raises `RuleError`."""
+
+    def finish(self) -> None:  # noqa: B027 optional
+        """Called once after the last block, before the update is stored. Raises `OSError`."""
 
 
 class Integers(Contribution):
@@ -101,6 +105,7 @@ class Packer:
         """Encode the remaining blocks, and commit to all. Raises `RuleError`."""
         for _ in self.blocks():
             pass
+        self._contribution.finish()
         update = CommittedUpdate(self.layout, self._packed, self.seed)
         return Encoded(update, self._contribution.peak_exponent, self._contribution.clipped)
 
@@ -114,12 +119,17 @@ class Packer:
                 values = values * self._weight
         if values.size < (block.stop - block.start) * layout.leaf:
             values = _padded(layout, block, values, self.seed)
-        out = self._packed[layout.update_bytes(0, block.start) : layout.update_bytes(0, block.stop)]
-        if self._masker is not None:
-            self._masker.mask(values, block.start * layout.leaf)
+        position = layout.update_bytes(0, block.start)
+        out = self._packed[position : layout.update_bytes(0, block.stop)]
+        if self._masker is not None and block.is_narrow:
+            self._masker.mask_ring(pack_ring(values, layout.leaf, out), position // 4)
+        elif self._masker is not None:
+            self._masker.mask(values, position // 4)
             np.frombuffer(out, "<i4")[:] = values
         elif block.is_narrow:
-            pack8(values, layout.leaf, VALUE_BITS, out, toward_zero=contribution.toward_zero)
+            pack_narrow(
+                values, layout.leaf, VALUE_BITS, layout.aggregation.bits, out, toward_zero=contribution.toward_zero
+            )
         else:
             pack24(values, out)
         return out

@@ -4,6 +4,7 @@ All arithmetic is on integers, so the results are the same on every machine.
 """
 
 from collections.abc import Iterator, Sequence
+from typing import Protocol
 
 import numpy as np
 
@@ -14,15 +15,27 @@ from node.core.averaging.sum.integers import (
     Int32s,
     RuleError,
     allocate,
-    pack8,
-    unpack8,
+    pack_narrow,
     unpack24,
+    unpack_narrow,
 )
 from node.core.averaging.sum.layout import Block, Layout
 from node.core.averaging.sum.leaves import CommittedUpdate, Result
 from node.core.averaging.sum.masks import Unmasker
+from node.core.averaging.sum.ring import add_ring, ring_leaves
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
+
+
+class Sums(Protocol):
+    """A `Total`, or a rescaled one."""
+
+    layout: Layout
+    weight: int
+
+    def blocks(self) -> Iterator[tuple[int, Int32s]]:
+        """Each block's position and values."""
+        ...
 
 
 class Total:
@@ -58,15 +71,23 @@ class Total:
             for (low, high), chunk in zip(layout.chunks(result.start, result.stop), result.chunks, strict=True):
                 for block in layout.blocks(low, high):
                     packed = chunk.values[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
-                    sums = unpack8(packed, layout.leaf, SUM_BITS) if block.is_narrow else np.frombuffer(packed, "<i4")
-                    if self._unmasker is not None:
-                        sums = self._unmasker.unmask(sums, block.start * layout.leaf)
-                    start = block.start * layout.width
+                    start, sums = block.start * layout.width, self._sums(block, packed)
                     yield start, sums.reshape(-1, layout.leaf)[:, : layout.width].reshape(-1)[: layout.length - start]
 
     def values(self) -> Int32s:
         """The whole vector. Raises `UnmaskError`."""
         return np.concatenate([values for _, values in self.blocks()])
+
+    def _sums(self, block: Block, packed: Buffer) -> Int32s:
+        layout, unmasker = self.layout, self._unmasker
+        if unmasker is None:
+            if block.is_narrow:
+                return unpack_narrow(packed, layout.leaf, SUM_BITS, layout.aggregation.bits)
+            return np.frombuffer(packed, "<i4")
+        offset = layout.update_bytes(0, block.start) // 4
+        if block.is_narrow:
+            return unmasker.unmask_ring(ring_leaves(packed, layout.leaf), offset)
+        return unmasker.unmask(np.frombuffer(packed, "<i4"), offset)
 
 
 def trimmed_count(aggregation: Aggregation, contributors: int) -> int:
@@ -98,19 +119,31 @@ def _chunk_sums(
         chunk = allocate(layout.sum_bytes(low, high))
         for block in layout.blocks(low, high):
             read = slice(layout.update_bytes(low, block.start), layout.update_bytes(low, block.stop))
-            total = _combine(layout.aggregation, (_update_values(layout, block, part[read]) for part in parts), weights)
             out = chunk[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
-            if block.is_narrow:
-                pack8(total, layout.leaf, SUM_BITS, out)
-            else:
-                np.frombuffer(out, "<i4")[:] = total
+            _sum_block(layout, block, [part[read] for part in parts], weights, out)
         yield chunk
+
+
+def _sum_block(layout: Layout, block: Block, inputs: Sequence[Buffer], weights: Sequence[int], out: memoryview) -> None:
+    aggregation = layout.aggregation
+    if aggregation.secure and block.is_narrow:
+        out[:] = inputs[0]
+        for packed in inputs[1:]:
+            add_ring(ring_leaves(out, layout.leaf), ring_leaves(packed, layout.leaf))
+        return
+    total = _combine(aggregation, (_update_values(layout, block, packed) for packed in inputs), weights)
+    if block.is_narrow:
+        pack_narrow(total, layout.leaf, SUM_BITS, aggregation.bits, out)
+    else:
+        np.frombuffer(out, "<i4")[:] = total
 
 
 def _update_values(layout: Layout, block: Block, packed: Buffer) -> Int32s:
     if layout.aggregation.secure:
         return np.frombuffer(packed, "<i4")
-    return unpack8(packed, layout.leaf, VALUE_BITS) if block.is_narrow else unpack24(packed)
+    return (
+        unpack_narrow(packed, layout.leaf, VALUE_BITS, layout.aggregation.bits) if block.is_narrow else unpack24(packed)
+    )
 
 
 def _combine(aggregation: Aggregation, inputs: Iterator[Int32s], weights: Sequence[int]) -> Int32s:

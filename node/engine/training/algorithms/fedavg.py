@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import cast
 
@@ -12,15 +13,16 @@ from node.core.averaging.fedavg import (
     Dither,
     Quantizer,
     apply_in_parts,
-    apply_sums,
     flat,
     least_norm,
     limit_norm,
 )
+from node.core.averaging.fedavg.narrowing import CARRY, Narrowed, with_carry
+from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.integers import Buffer, allocate
-from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
+from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Carry, Initial, Site, State
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
@@ -30,6 +32,7 @@ from node.learning.spec.size import require_size
 from node.learning.worker.output_checks import check_statistics
 from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
+from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError, Statistics
 from node.ml.precision import precision_notes, precision_report
@@ -62,9 +65,10 @@ class FedAvg(Algorithm):
         require_size(model.length, self.job.protocol)
         term = self.job.options.server_optimizer
         optimizer = None if term is None else term.start
-        header = await asyncio.to_thread(self._header, model.preprocessing, model.initial, optimizer)
+        scales = bytes(len(self._tensors(model.preprocessing)) if self.job.aggregation.has_scales else 0)
+        header = await asyncio.to_thread(self._header, model.preprocessing, model.initial, optimizer, scales)
         length = model.length + self._buffers(model.preprocessing).added
-        state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer)
+        state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer, scales=scales)
         return Initial(state, length, model.notes)
 
     def open(self, file: bytes) -> State:
@@ -72,10 +76,18 @@ class FedAvg(Algorithm):
         require_approved(self.job.terms.recipe, preprocessing)
         require_size(len(parameters) // 4, self.job.protocol)
         header = file[: len(file) - len(parameters)]
-        return State(parameters, header, preprocessing, optimizer_digest=modelfile.optimizer_digest(header))
+        optimizer, scales = modelfile.optimizer_digest(header), modelfile.update_scales(header)
+        state = State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
+        if self.job.aggregation.has_scales:
+            self._scales(state)
+        elif scales:
+            raise LearnerError("The model has scales for 16-bit masks, which this job doesn't use.")
+        return state
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
         job, base = self.job.id, cast("bytes", state.body)
+        if max(state.scales, default=0) >= record.training_round:
+            raise LearnerError("The model's scales have shrunk faster than by half per round; do not trust this job.")
         data, _ = await site.load(partial(self.learner.load, job, state.preprocessing))
         async with site.heartbeat("training") as beat:
             trained = await self.learner.train(job, state.preprocessing, data, record.training_round, base, beat.line)
@@ -84,9 +96,11 @@ class FedAvg(Algorithm):
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
         async with site.heartbeat("encoding its update"):
-            quantizer, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
+            carry = await site.carry() if self.job.aggregation.has_scales else None
+            due = b"" if carry is None else carry.due
+            steps, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), due, record, site)
         site.warn([*trained.warnings, *notes])
-        return quantizer
+        return steps if carry is None else self._narrow(steps, state, site, carry)
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         following, parts = self.advance_in_parts(state, record, total, previous)
@@ -99,25 +113,35 @@ class FedAvg(Algorithm):
     ) -> tuple[State, Iterable[Buffer]]:
         parameters = allocate(len(state.body))
         base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
-        if (term := self.job.options.server_optimizer) is not None:
-            optimizer = OptimizerState(term, base.size)
-            if previous is not None:
-                optimizer.load(previous.read_bytes())
-            apply_sums(base, total, record.exponent, new, buffers=buffers, optimizer=optimizer.next_step())
-            digest = optimizer.digest
-            header = self._header(state.preprocessing, cast("bytes", parameters), digest)
-            return State(parameters, header, state.preprocessing, None, digest, optimizer.file), [parameters]
-        if previous is not None:
+        widened = Widened(total, self._scales(state)) if self.job.aggregation.has_scales else None
+        term = self.job.options.server_optimizer
+        optimizer = None if term is None else OptimizerState(term, base.size)
+        if previous is not None and optimizer is not None:
+            optimizer.load(previous.read_bytes())
+        elif previous is not None:
             with previous.open("rb") as file:
                 file.seek(len(state.header))
                 if file.readinto(parameters) != len(parameters):
                     raise OSError(f"{previous} is truncated")
-        parts = apply_in_parts(base, total, record.exponent, new, buffers, has_previous=previous is not None)
-        return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
+        step, has_previous = optimizer and optimizer.next_step(), previous is not None and optimizer is None
+        sums = widened or total
+        parts = apply_in_parts(base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step)
+        if optimizer is None and widened is None:
+            return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
+        # The header depends on the whole sum.
+        for _ in parts:
+            pass
+        digest, file = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
+        scales = b"" if widened is None else widened.next_levels()
+        header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
+        return State(parameters, header, state.preprocessing, None, digest, file, scales), [parameters]
 
     def check_terms(self) -> None:
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
+        if self.job.aggregation.bits == 16 and JobSpec.lenient(self.job.terms.recipe).claims_privacy:
+            # The ledger sees only a declared privacy cost, and not the recipe.
+            raise LearnerError(PRIVATE_SIXTEEN_BITS)
         if (term := self.job.options.server_optimizer) is not None:
             optimizer_of(term)
             if term.start is not None and not JobSpec.lenient(self.job.terms.recipe).claims_start:
@@ -130,7 +154,11 @@ class FedAvg(Algorithm):
         buffers = self._buffers(state.preprocessing)
         if (length := len(state.body) // 4 + buffers.added) != self.job.length:
             raise LearnerError(f"the model has {length} values, but the ledger says {self.job.length}")
-        return Layout.of(self.job, buffers.wide(length))
+        wide = buffers.wide(length, self.job.aggregation.bits)
+        if self.job.aggregation.has_scales:
+            spans = pairwise(accumulate((size for _, size in self._tensors(state.preprocessing)), initial=0))
+            wide += tuple((start, stop) for start, stop in spans if stop - start < TENSOR_VALUES_MIN)
+        return Layout.of(self.job, wide)
 
     def weight(self, org: OrgId) -> int:
         return self.job.weight(org)
@@ -158,17 +186,18 @@ class FedAvg(Algorithm):
         )
 
     def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
-        return least_norm(flat(state.body), own, record.exponent, self._buffers(state.preprocessing))
+        sums = Widened(own, self._scales(state), at_least=True) if self.job.aggregation.has_scales else own
+        return least_norm(flat(state.body), sums, record.exponent, self._buffers(state.preprocessing))
 
     def _quantize(
-        self, state: State, new: Float32s, record: TrainingRound, site: Site
+        self, state: State, new: Float32s, carry: bytes, record: TrainingRound, site: Site
     ) -> tuple[Quantizer, tuple[str, ...]]:
-        """Clip the change to the egress policy's limit. Also returns warnings if it doesn't fit `max_update`."""
+        """Clip the change and carry to the egress policy's limit. Also warns if the change doesn't fit `max_update`."""
         base, buffers, terms = flat(state.body), self._buffers(state.preprocessing), self.job.aggregation
-        limited, max_update, dither = new, terms.max_update_billionths / BILLION, None
+        limited, max_update, dither = with_carry(new, carry), terms.max_update_billionths / BILLION, None
         if site.norm_max is not None:
             # This happens outside the worker, so a training program cannot bypass it.
-            limited, norm = limit_norm(base, new, site.norm_max)
+            limited, norm = limit_norm(base, limited, site.norm_max)
             if norm > site.norm_max:
                 site.log(f"egress policy: clipped the update's norm from {norm:.4g} to {site.norm_max:g}")
         if terms.secure:
@@ -192,8 +221,22 @@ class FedAvg(Algorithm):
         )
         return quantizer, precision_notes(report, max_update)
 
-    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None) -> bytes:
-        return modelfile.model_header(preprocessing, parameters, optimizer)
+    def _narrow(self, steps: Quantizer, state: State, site: Site, carry: Carry) -> Narrowed:
+        def keep(clipped: bytes) -> None:
+            carry.keep(clipped)
+            if count := len(clipped) // CARRY.itemsize:
+                site.log(f"{count:,} values of the update exceed the 16-bit range; the rest follows in the next round")
+
+        layout, scales = self.layout(state), self._scales(state)
+        return Narrowed(steps, layout, scales, weight=self.weight(site.org), secret=site.secret, keep=keep)
+
+    def _scales(self, state: State) -> Scales:
+        sizes, exponent = [size for _, size in self._tensors(state.preprocessing)], self.job.aggregation.fixed_exponent
+        assert exponent is not None, "a secure job has a max_update"
+        return Scales(sizes, state.scales, self.job.weights, exponent)
+
+    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
+        return modelfile.model_header(preprocessing, parameters, optimizer, scales)
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers(

@@ -49,6 +49,8 @@ class State:
     """The SHA-256 of a second file that `advance` needs, the server optimizer's state. `header` must include it."""
     optimizer: Buffer | None = None
     """That file, in the result of `advance`. The engine stores it, and keeps only its digest."""
+    scales: bytes = b""
+    """The levels of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +62,19 @@ class Initial:
     """The number of integers in every contribution to this job."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator."""
+
+
+class Carry(Protocol):
+    """What this member's contributions had to leave out. It stays encrypted on its disk."""
+
+    @property
+    def due(self) -> bytes:
+        """What was kept in the last round whose sum includes this member."""
+        ...
+
+    def keep(self, carry: bytes) -> None:
+        """Store what this round's contribution leaves out. Blocking; raises `OSError`."""
+        ...
 
 
 class Site(Protocol):
@@ -90,6 +105,10 @@ class Site(Protocol):
 
     def secret(self, purpose: str) -> bytes:
         """32 secret bytes, for this contribution and this purpose only."""
+        ...
+
+    async def carry(self) -> Carry:
+        """The carry for this contribution. Raises `OSError`."""
         ...
 
     async def record_loss(self, loss: float) -> None:
@@ -165,8 +184,8 @@ class Algorithm(ABC):
     def check_terms(self) -> None:
         """Reject terms of the job that this algorithm cannot honour. By default, the sum must be exact."""
         terms = self.job.aggregation
-        if terms.bits == 8 or terms.is_robust or terms.momentum_millionths or self.job.options.server_optimizer:
-            raise LearnerError("This algorithm needs exact sums: propose it without 8 bits, a robust rule or momentum.")
+        if terms.is_narrow or terms.is_robust or terms.momentum_millionths or self.job.options.server_optimizer:
+            raise LearnerError("This algorithm needs exact sums: propose it without `bits`, a robust rule or momentum.")
 
     def why_not(self) -> str | None:
         """Why this member must leave a running query now. It is asked after every block."""

@@ -102,6 +102,7 @@ def propose_with_aggregation(context: Context, call: AggregationTerms) -> None:
         minimum=terms.minimum,
         privacy_cost=call.privacy_cost,
         patience=call.proposal.patience,
+        protocol=context.protocol,
     ):
         raise Rejected(*refusal)
     if (exponent := call.aggregation.fixed_exponent) is not None:

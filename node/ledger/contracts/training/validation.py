@@ -1,9 +1,11 @@
 """Checks a job's aggregation and privacy terms. Clients call the same function to fail before they submit."""
 
 from node.ledger.contracts.contract import Refusal
-from node.ledger.contracts.training.aggregation import BILLION, Aggregation
+from node.ledger.contracts.training.aggregation import BILLION, SIXTEEN_BITS_SINCE, Aggregation
+from node.ledger.protocol import LATEST
 
-BITS = (8, 24, 32)
+PRIVATE_SIXTEEN_BITS = "a private job cannot use bits = 16; remove bits"
+"""Its accounting covers neither changes that are carried to a later round nor a scale that follows the updates."""
 SECURE_MINIMUM = 3
 """With two contributors, each could subtract its own update from the sum."""
 MAX_UPDATE_MAX = 1_000_000
@@ -12,10 +14,17 @@ PRIVACY_COST_MAX = 10**10
 
 
 def why_not_aggregation(
-    aggregation: Aggregation, *, participants: int, minimum: int, privacy_cost: int | None, patience: int | None
+    aggregation: Aggregation,
+    *,
+    participants: int,
+    minimum: int,
+    privacy_cost: int | None,
+    patience: int | None,
+    protocol: int = LATEST,
 ) -> Refusal | None:
     """Why a job with this many participants cannot have these terms; None if it can."""
     conditions = [
+        *_bits(aggregation.bits, protocol, is_private=privacy_cost is not None),
         *_encoding(aggregation, is_private=privacy_cost is not None),
         *(_secure(aggregation, participants, minimum) if aggregation.secure else []),
         *_rule(aggregation, participants, minimum),
@@ -24,11 +33,19 @@ def why_not_aggregation(
     return next((Refusal("bad-aggregation", reason) for is_met, reason in conditions if not is_met), None)
 
 
+def _bits(bits: int, protocol: int, *, is_private: bool) -> list[tuple[bool, str]]:
+    if protocol < SIXTEEN_BITS_SINCE:
+        return [(bits in (8, 24, 32), f"bits must be 8, 24 or 32, not {bits}")]
+    return [
+        (bits in (8, 16, 24, 32), f"bits must be 8, 16, 24 or 32, not {bits}"),
+        (bits != 16 or not is_private, PRIVATE_SIXTEEN_BITS),
+    ]
+
+
 def _encoding(aggregation: Aggregation, *, is_private: bool) -> list[tuple[bool, str]]:
     max_update = aggregation.max_update_billionths
     has_fixed_scale = aggregation.secure or is_private
     return [
-        (aggregation.bits in BITS, f"bits must be 8, 24 or 32, not {aggregation.bits}"),
         (0 <= aggregation.momentum_millionths <= MOMENTUM_MILLIONTHS_MAX, "momentum must be at least 0 and below 1"),
         (
             not has_fixed_scale or 0 < max_update <= MAX_UPDATE_MAX * BILLION,
@@ -44,7 +61,7 @@ def _secure(aggregation: Aggregation, participants: int, minimum: int) -> list[t
             not aggregation.is_robust,
             "secure aggregation hides the values that a robust rule compares; choose one of the two",
         ),
-        (aggregation.bits == 32, "secure aggregation needs 32-bit values; remove bits or turn secure off"),
+        (aggregation.bits in (16, 32), "secure aggregation needs 32-bit values; remove bits or turn secure off"),
         (
             participants >= SECURE_MINIMUM,
             f"secure aggregation needs at least {SECURE_MINIMUM} participants, but the job has {participants}",

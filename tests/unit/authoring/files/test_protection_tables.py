@@ -180,7 +180,7 @@ def test_an_old_network_is_told_to_upgrade(propose, tables):
         ("[aggregation]\nsecure = 1", {}, "must be true, false or"),
         ("[aggregation]\nsecrue = true", {}, "no setting `secrue`"),
         ('[aggregation]\nrule = "krum"', {}, "trimmed_mean"),
-        ("[aggregation]\nbits = 16", {}, "must be 8"),
+        ("[aggregation]\nbits = 12", {}, "must be 8 or 16"),
         ("[aggregation]\nmomentum = 1", {}, "momentum"),
         ('[aggregation]\nserver_optimizer = "FedAdam"', {}, "must be one of adagrad, adam, sgd, yogi, not 'FedAdam'"),
         ('[aggregation]\nserver_optimizer = "adam"\nmomentum = 0.9', {}, "no `momentum`; its settings are .* beta_1"),

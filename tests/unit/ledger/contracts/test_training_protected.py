@@ -120,7 +120,7 @@ WAITING_JOBS = pytest.mark.parametrize(
 @pytest.mark.parametrize(
     ("aggregation", "terms", "message"),
     [
-        (Aggregation(bits=16), {}, "bits must be"),
+        (Aggregation(bits=12), {}, "bits must be"),
         (Aggregation(momentum_millionths=10**6), {}, "momentum"),
         (FIXED, {}, "only to secure and private"),
         (Aggregation(secure=True), {}, "need a max_update"),

@@ -1,0 +1,82 @@
+"""Rounds a secure job's weighted steps to 16 bits, and carries what doesn't fit over to the next round."""
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+import numpy as np
+
+from node.core.averaging.fedavg.scales import Scales
+from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.sum.integers import VALUE_BITS, Int32s
+from node.core.averaging.sum.layout import Layout
+from node.core.averaging.sum.masks import Keystream
+from node.core.averaging.sum.packing import Contribution
+
+CARRY: Final = np.dtype([("position", "<u4"), ("change", "<f4")])
+"""A carry is a sequence of these records: the part of each clipped change that was not sent."""
+
+
+def with_carry(new: Float32s, carry: bytes) -> Float32s:
+    """The trained model plus an earlier round's carry."""
+    if not carry:
+        return new
+    records, new = np.frombuffer(carry, CARRY), new.copy()
+    new[records["position"]] += records["change"]
+    return new
+
+
+class Narrowed(Contribution):
+    """A dithered and weighted contribution, whose narrow leaves are rounded stochastically to the public scales."""
+
+    is_weighted = True
+
+    def __init__(
+        self,
+        steps: Contribution,
+        layout: Layout,
+        scales: Scales,
+        *,
+        weight: int,
+        secret: Callable[[str], bytes],
+        keep: Callable[[bytes], None],
+    ) -> None:
+        """`secret` derives this update's key for a purpose. `keep` gets the carry, after the last block."""
+        assert steps.is_weighted
+        self.length = steps.length
+        self._steps, self._layout, self._scales, self._keep = steps, layout, scales, keep
+        self._step = math.ldexp(1.0, scales.exponent - VALUE_BITS + 1) / weight
+        self._rounding, self._clipping = Keystream(secret("rounding")), Keystream(secret("clipping"))
+        self._carry: list[bytes] = []
+
+    def values(self, start: int, stop: int) -> Int32s:
+        """[start, stop) must be one of the layout's blocks."""
+        steps = self._steps.values(start, stop)
+        if not self._layout.is_narrow(start // self._layout.width):
+            return steps
+        values: Int32s = self._rounding.read(4 * start, 4 * steps.size).view("<i4")
+        for tensor, at in self._scales.parts(start, steps.size):
+            part, shift = values[at], self._scales.shift(tensor)
+            part &= (1 << shift) - 1
+            part += steps[at]
+            part >>= shift
+            if max(-int(part.min()), int(part.max())) > self._scales.limit:
+                self._clip(part, steps[at], start + at.start, shift)
+        return values
+
+    def finish(self) -> None:
+        carry, self._carry = b"".join(self._carry), []
+        self._keep(carry)
+
+    def _clip(self, values: Int32s, steps: Int32s, start: int, shift: int) -> None:
+        """Give each value beyond the limit a random magnitude within it.
+
+        If they were set to the limit, the sum modulo the limit would be the value of the only unclipped member.
+        """
+        (over,) = np.nonzero(np.abs(values) > self._scales.limit)
+        magnitudes = self._clipping.read(4 * start, 4 * values.size).view("<u4")[over] % (self._scales.limit + 1)
+        values[over] = np.sign(values[over]) * magnitudes
+        records = np.empty(over.size, CARRY)
+        records["position"], records["change"] = start + over, (steps[over] - (values[over] << shift)) * self._step
+        self._carry.append(records.tobytes())
+        self.clipped += over.size
