@@ -6,7 +6,7 @@ from functools import partial
 from node.base.codec import decode
 from node.base.types import OrgId
 from node.core.averaging.chained import Advance, CheckpointWanted, Effect, Send
-from node.core.averaging.chained.messages import Body, Confirmation, Hello, Message, Total, Wire, hash_of
+from node.core.averaging.chained.messages import Body, Confirmation, Hello, Message, Part, Total, Wire, hash_of
 from tests.tools.chained_sums.algorithm import State
 from tests.tools.chained_sums.network import Member, Network, SeededEntropy, signer_of
 
@@ -71,6 +71,17 @@ class SplitsHellos(Hostile):
         if not (isinstance(hello := message.signed.body, Hello) and self.strikes(network)):
             return [send.message]
         return self.signed(network, send.peer, message, replace(hello, nonce=network.rng.randbytes(32)))
+
+
+class Frames(Hostile):
+    """Claims another transcript, with receipts that say that its peers caused that."""
+
+    def sends(self, network: Network, send: Send) -> list[bytes]:
+        message = decode(Message, send.message)
+        if not (isinstance(part := message.signed.body, Part) and part.receipts and self.strikes(network)):
+            return [send.message]
+        receipts = tuple(replace(receipt, body=bytes(32)) for receipt in part.receipts)
+        return self.signed(network, send.peer, message, replace(part, head=bytes(32), receipts=receipts), message.piece)
 
 
 class Repeats(Hostile):
@@ -150,4 +161,14 @@ class Replays(Hostile):
         return [bytes(extra), send.message]
 
 
-HOSTILE = SplitsTotals, SplitsCheckpoints, SplitsHellos, Repeats, Steers, CutsShort, WithholdsConfirmations, Replays
+HOSTILE = (
+    SplitsTotals,
+    SplitsCheckpoints,
+    SplitsHellos,
+    Frames,
+    Repeats,
+    Steers,
+    CutsShort,
+    WithholdsConfirmations,
+    Replays,
+)

@@ -5,7 +5,7 @@ import heapq
 import random
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from itertools import count
 
@@ -107,6 +107,8 @@ class Network:
         self.orgs = [OrgId(f"m{index:02}") for index in range(size)]
         self.members = {org: Member(org, org) for org in self.orgs}
         self.oracles = Oracles(self.members, is_masked=is_masked)
+        self.setups: dict[OrgId, dict[str, object]] = {}
+        """Changes to the fields of members' setups."""
         self.bases = [State()]
         self.checkpoints: list[Checkpoint] = []
         self.reports: dict[OrgId, Checkpoint] = {}
@@ -129,16 +131,17 @@ class Network:
         peers = [peer for peer in self.orgs if peer != org and self._is_masked]
         secrets = {peer: hashlib.sha256("".join(sorted((org, peer))).encode()).digest() for peer in peers}
         base, words_max = self.bases[training_round].digest, max(self.algorithm.lengths)
-        return Setup(org, b"chain", b"job", training_round, base, b"salt", keys, secrets, words_max, self._sums_max)
+        setup = Setup(org, b"chain", b"job", training_round, base, b"salt", keys, secrets, words_max, self._sums_max)
+        return replace(setup, **self.setups.get(org, {}))
 
     def later(self, action: Callable[[], None], after_ms: int | None = None) -> None:
         """Schedule an action, by default after a random delay."""
         at = self.now_ms + (self._delay() if after_ms is None else after_ms)
         heapq.heappush(self._events, (at, next(self._order), action))
 
-    def run(self, until_ms: int = 600_000) -> None:
+    def run(self, until_ms: int = 600_000, until: Callable[[], bool] = lambda: False) -> None:
         """Raises `Violation` if an oracle objects."""
-        while self._events and self._events[0][0] <= until_ms and not self.is_done:
+        while self._events and self._events[0][0] <= until_ms and not (self.is_done or until()):
             self.now_ms, _, action = heapq.heappop(self._events)
             action()
 

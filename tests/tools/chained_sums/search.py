@@ -9,7 +9,7 @@ from node.core.averaging.chained import Cause, CheckpointWanted, Failed, Send
 from tests.tools.chained_sums.algorithm import Algorithm
 from tests.tools.chained_sums.hostile import HOSTILE, Hostile
 from tests.tools.chained_sums.network import Network
-from tests.tools.training_search.oracles import require
+from tests.tools.training_search.oracles import Violation, require
 
 FAULTS = ("crash",) * 6 + ("cut",) * 6 + ("checkpoint",) * 4 + ("rows change", "restore")
 LOST_LOG = Failed(Cause.DAMAGED_LOG, "lost")
@@ -42,7 +42,10 @@ def run(seed: int) -> Counter[str]:
         member.crashes_at = lambda effect: (
             network.now_ms < calm_ms and rng.random() < (send_rate if isinstance(effect, Send) else other_rate)
         )
-    network.run(calm_ms + 60_000 + 1000 * network.delay_ms)
+    try:
+        network.run(calm_ms + 60_000 + 1000 * network.delay_ms)
+    except AssertionError as error:
+        raise Violation(str(error) or "an assertion of the core failed") from error
     _check_ending(network)
     return network.reached
 

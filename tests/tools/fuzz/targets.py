@@ -29,6 +29,7 @@ from node.base.types import (
     Transaction,
     VersionKey,
 )
+from node.core.averaging.chained.messages import Message as ChainedMessage
 from node.edge.vault import Download
 from node.engine.exchange.requests import Ask
 from node.engine.sync.requests import Offers, SnapshotChunkRequest, SnapshotHeadRequest
@@ -140,6 +141,7 @@ def _all() -> list[Target]:
     found = [_codec(f"message-{kind.__name__}", message, kind) for kind in get_args(message)]
     found += [_codec(f"request-{kind.__name__}", kind) for kind in REQUESTS]
     found.append(_codec("snapshot-Offers", Offers))
+    found.append(_codec("chained-Message", ChainedMessage))
     found.append(_codec("arrival", Download))
     for kind in (
         Transaction,

@@ -17,6 +17,7 @@ from node.core.averaging.chained.errors import RefusalError
 from node.core.averaging.chained.inbox import Inbox, Transfer
 from node.core.averaging.chained.messages import (
     NO_SESSION,
+    Confirmation,
     Hello,
     Part,
     Receipt,
@@ -42,7 +43,7 @@ class Attempt:
         self._peers = [org for org in self._orgs if org != setup.org]
         self.hellos = {setup.org: hello}
         self.inboxes: dict[OrgId, Inbox] = {}
-        self.session = self._head = NO_SESSION
+        self.session = self.head = NO_SESSION
         self.phases_sent = 0
         self.transcript = Digest(digest("lepton/chained/transcript", wire.context, setup.salt))
         """Unlike `head`, this is the same in every attempt."""
@@ -66,7 +67,11 @@ class Attempt:
     @property
     def missing(self) -> list[OrgId]:
         """The peers whose next range is incomplete."""
-        return [peer for peer in self._peers if (first := self._first(peer)) is None or not first.is_complete]
+        return [peer for peer in self._peers if not self.inboxes[peer].has_range]
+
+    def pending(self) -> list[tuple[OrgId, Signed]]:
+        """The parts and totals that have begun to arrive, and were not yet added."""
+        return [(peer, transfer.signed) for peer, inbox in self.inboxes.items() for transfer in inbox.transfers]
 
     def greet(self, peer: OrgId, hello: Hello) -> None:
         """Accept a peer's hello, in place of any earlier one."""
@@ -76,7 +81,7 @@ class Attempt:
     def begin(self) -> None:
         """Fix the nonces."""
         hellos = (encode(self.hellos[org]) for org in self._orgs)
-        self.session = self._head = Digest(digest("lepton/chained/session", self._wire.context, *hellos))
+        self.session = self.head = Digest(digest("lepton/chained/session", self._wire.context, *hellos))
 
     def enter(self, state: Digest) -> None:
         """Record the state that the last sum led to."""
@@ -84,22 +89,16 @@ class Attempt:
 
     def send_parts(self, words: Int32s) -> list[Send]:
         """Mask `words` in place, and send each peer its range."""
-        self._head = Digest(digest("lepton/chained/head", self._head, self.transcript, encode(words.size)))
-        Masker(self._setup.org, pairwise_seeds(self._setup.secrets, self._head)).mask(words, 0)
+        self.head = Digest(digest("lepton/chained/head", self.head, self.transcript, encode(words.size)))
+        Masker(self._setup.org, pairwise_seeds(self._setup.org, self._setup.secrets, self.head)).mask(words, 0)
         self._words = words
         self.phases_sent += 1
         sends, ranges = [], self._ranges()
         for peer in self._peers:
             pieces = split(ranges[peer])
-            part = Part(self.hello.attempt, tuple(map(hash_of, pieces)), self._head, self.receipts)
+            part = Part(self.hello.attempt, tuple(map(hash_of, pieces)), self.head, self.receipts)
             sends += self._wire.send(peer, self.session, self.sums, part, pieces)
         return sends
-
-    def check_heads(self) -> None:
-        """After `send_parts`: raise `RefusalError` if a peer has masked its part for another transcript."""
-        for peer in self._peers:
-            if (first := self._first(peer)) and isinstance(first.body, Part) and first.body.head != self._head:
-                raise self.fork(peer, first.signed, first.body.receipts)
 
     def send_total(self, *, wants_checkpoint: bool) -> list[Send]:
         """Add up this member's range, in which all masks cancel, and send it to everyone."""
@@ -123,7 +122,7 @@ class Attempt:
         digests = {org: body_digest(totals[org]) for org in self._orgs}
         self._totals.append(digests)
         self.receipts = tuple(Receipt(digests[peer], signatures[peer]) for peer in self._peers)
-        self._head = Digest(digest("lepton/chained/totals", self._head, *digests.values()))
+        self.head = Digest(digest("lepton/chained/totals", self.head, *digests.values()))
         pieces = (piece for org in self._orgs for piece in totals[org].pieces)
         self.transcript = Digest(digest("lepton/chained/sum", self.transcript, *pieces))
         # After an earlier checkpoint, the next round could ask other questions in place of the logged ones.
@@ -131,20 +130,18 @@ class Attempt:
         self.checkpoint_is_agreed = is_allowed and any(total.wants_checkpoint for total in totals.values())
         return self._words
 
-    def fork(self, peer: OrgId, signed: Signed, receipts: Receipts) -> RefusalError:
+    def fork(self, peer: OrgId, signed: Signed) -> RefusalError:
         """The error for a `peer` whose message contradicts this member's view. Its receipts may show the cause."""
+        assert isinstance(signed.body, Part | Confirmation)
         step = signed.step - 1
         if signed.session == self.session and 0 <= step < self.sums:
             senders = (org for org in self._orgs if org != peer)
-            for sender, receipt in zip(senders, receipts, strict=False):
+            for sender, receipt in zip(senders, signed.body.receipts, strict=False):
                 differs = receipt.body != self._totals[step][sender]
                 if differs and self._wire.proves(receipt, sender, peer, self.session, step):
                     reason = f"{sender} signed different totals for {self._setup.org} and {peer}."
                     return RefusalError(Cause.EQUIVOCATION, reason, sender)
         return RefusalError(Cause.FORK, f"{peer} reports another state or checkpoint than {self._setup.org} has.")
-
-    def _first(self, peer: OrgId) -> Transfer | None:
-        return next(iter(self.inboxes[peer].transfers), None)
 
     def _take(self, peer: OrgId, words: Int32s) -> Transfer:
         transfer = self.inboxes[peer].transfers.popleft()
@@ -160,6 +157,10 @@ class Attempt:
         return {org: self._words[start:stop] for org, (start, stop) in zip(self._orgs, bounds, strict=True)}
 
 
-def pairwise_seeds(secrets: Mapping[OrgId, bytes], head: Digest) -> dict[OrgId, bytes]:
-    """The seed of the mask that this member shares with each peer in one sum."""
-    return {peer: hmac.digest(secret, b"lepton/chained/mask" + head, "sha256") for peer, secret in secrets.items()}
+def pairwise_seeds(org: OrgId, secrets: Mapping[OrgId, bytes], head: Digest) -> dict[OrgId, bytes]:
+    """The seed of the mask that `org` shares with each peer in one sum."""
+    # Without the names, a peer that copied another's public job key could make two of this member's masks cancel.
+    return {
+        peer: hmac.digest(secret, digest("lepton/chained/mask", head, *sorted((org.encode(), peer.encode()))), "sha256")
+        for peer, secret in secrets.items()
+    }

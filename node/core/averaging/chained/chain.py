@@ -14,7 +14,17 @@ from node.base.types import Digest, Instant, OrgId, Tick
 from node.core.averaging.chained.attempt import Attempt
 from node.core.averaging.chained.errors import InvalidMessageError, RefusalError
 from node.core.averaging.chained.log import Log
-from node.core.averaging.chained.messages import NO_SESSION, Confirmation, Hello, Part, Signed, Total, Wire, hash_of
+from node.core.averaging.chained.messages import (
+    NO_SESSION,
+    Body,
+    Confirmation,
+    Hello,
+    Part,
+    Signed,
+    Total,
+    Wire,
+    hash_of,
+)
 from node.core.averaging.chained.types import (
     MEMBERS_MAX,
     SUMS_MAX,
@@ -104,8 +114,7 @@ class Chain(Generic[S]):
                 if self._log.is_damaged:
                     raise RefusalError(Cause.DAMAGED_LOG, "The log of this member's sums is damaged.")
                 self._handle(event)
-                self._check_confirmations()
-                while not self._is_finished and self._proceed(now):
+                while self._proceed(now):
                     pass
             except RefusalError as error:
                 self._has_failed = True
@@ -191,27 +200,24 @@ class Chain(Generic[S]):
     def _proceed(self, now: Instant) -> bool:
         """Take the next step that needs no further input, if there is one."""
         attempt = self._attempt
+        for peer, signed in attempt.pending():
+            if attempt.has_begun and signed.session != attempt.session:
+                # Honest members get here too, if one of them restarts while the hellos are in flight.
+                self._restart(f"{peer} has other nonces")
+                return True
+        self._check_forks()
+        if len(self._confirmations) == len(self._peers) and (stored := self.stored) is not None:
+            self._is_finished = True
+            self._effects.append(Finished(stored))
+            return False
+        if self._is_working or self.waiting_for:
+            return False
         if self._awaiting is _Awaiting.HELLOS:
-            if self.waiting_for or self._is_working:
-                return False
             if self._checkpoint_at_ms is None:
                 self._checkpoint_at_ms = now.mono_ms + self._setup.checkpoint_after_ms
             attempt.begin()
             self._begin_work(Contribute(self._state, 0))
-            return True
-        pending = [(peer, transfer) for peer, inbox in attempt.inboxes.items() for transfer in inbox.transfers]
-        for peer, transfer in pending:
-            if transfer.signed.session != attempt.session:
-                # Honest members get here too, if one of them restarts while the hellos are in flight.
-                self._restart(f"{peer} has other nonces")
-                return True
-            if self._awaiting is _Awaiting.CONFIRMATIONS and isinstance(transfer.body, Part):
-                raise attempt.fork(peer, transfer.signed, transfer.body.receipts)
-        if self._awaiting is _Awaiting.PARTS:
-            attempt.check_heads()
-        if self._awaiting not in (_Awaiting.PARTS, _Awaiting.TOTALS) or attempt.missing:
-            return False
-        if self._awaiting is _Awaiting.PARTS:
+        elif self._awaiting is _Awaiting.PARTS:
             self._effects += attempt.send_total(wants_checkpoint=self._wants_checkpoint(now))
             self._awaiting = _Awaiting.TOTALS
         else:
@@ -256,13 +262,19 @@ class Chain(Generic[S]):
                 peer, attempt.session, attempt.sums, Confirmation(stored, attempt.receipts)
             )
 
-    def _check_confirmations(self) -> None:
-        stored = self.stored
-        for peer, signed in self._confirmations.items():
-            assert isinstance(signed.body, Confirmation)
-            theirs = signed.body.checkpoint
-            if theirs.sums < self._log.sums or stored not in (None, theirs):
-                raise self._attempt.fork(peer, signed, signed.body.receipts)
-        if stored is not None and len(self._confirmations) == len(self._peers):
-            self._is_finished = True
-            self._effects.append(Finished(stored))
+    def _check_forks(self) -> None:
+        """Raise `RefusalError` if a peer's view differs. Without a culprit, wait for all peers' receipts."""
+        claims = [*self._confirmations.items(), *self._attempt.pending()]
+        forks = [self._attempt.fork(peer, signed) for peer, signed in claims if self._contradicts(signed.body)]
+        for fork in forks:
+            if fork.culprit is not None:
+                raise fork
+        if forks and len(dict(claims)) == len(self._peers):
+            raise forks[0]
+
+    def _contradicts(self, body: Body) -> bool:
+        if isinstance(body, Confirmation):
+            return body.checkpoint.sums < self._log.sums or self.stored not in (None, body.checkpoint)
+        if isinstance(body, Part) and self._awaiting is _Awaiting.PARTS:
+            return body.head != self._attempt.head
+        return isinstance(body, Part) and self._awaiting is _Awaiting.CONFIRMATIONS

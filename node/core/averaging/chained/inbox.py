@@ -42,6 +42,11 @@ class Inbox:
         self._range_bytes_max = range_bytes_max
         self._completed = 0
 
+    @property
+    def has_range(self) -> bool:
+        """Whether the first of `transfers` is complete."""
+        return bool(self.transfers) and self.transfers[0].is_complete
+
     def add(self, message: Message, body: Part | Total, phases_sent: int) -> None:
         """A peer needs this member's message of one phase to send its own of the next, so it cannot run ahead."""
         position = 2 * message.signed.step + isinstance(body, Total)
