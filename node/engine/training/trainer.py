@@ -6,13 +6,14 @@ from typing import Final
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
+from node.core.averaging.round_plan import EGRESS_RULE, PERMISSION_RULE
 from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
 from node.engine.training.algorithms.interface import State
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
-from node.engine.training.models import Model, Models
+from node.engine.training.models import LeaveError, Model, Models
 from node.engine.training.report import Report
 from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
@@ -45,7 +46,9 @@ class Trainer:
         """Produce what this member commits to in the step's round. Raises `LearnerError`, `RuleError` and `OSError`."""
         job, record, store = step.job, step.record, self._services.store
         # The permission may have ended even though the statistics or the update are already on disk.
-        self._require_permission(step)
+        if (why := self._rows.why_not(job)) is not None:
+            raise LearnerError(why)
+        self._services.egress.check_job(job)
         if record.training_round == 0:
             return await self._compute_statistics(step)
         if job.is_evaluating:
@@ -70,14 +73,12 @@ class Trainer:
         return TrainOutcome(encoded.update.root, encoded.peak_exponent, encoded.clipped, metric)
 
     def permitted_site(self, step: Step) -> LocalSite:
-        """The site for one more contribution. Raises `LearnerError` unless this member may still make one."""
-        self._require_permission(step)
-        return self._site(step)
-
-    def _require_permission(self, step: Step) -> None:
+        """The site for one more contribution. Raises `LeaveError` unless this member may still make one."""
         if (why := self._rows.why_not(step.job)) is not None:
-            raise LearnerError(why)
-        self._services.egress.check_job(step.job)
+            raise LeaveError(why, PERMISSION_RULE)
+        if (why := self._services.egress.why_not(step.job)) is not None:
+            raise LeaveError(why, EGRESS_RULE)
+        return self._site(step)
 
     async def evaluate_result(self, step: Step) -> None:
         """Store the metrics of an exact job's last state before the job is done. A failure is only logged."""
