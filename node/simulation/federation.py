@@ -62,7 +62,7 @@ class Federation:
     def __init__(self, job: Job, sites: Sequence[SimulatedSite], note: Callable[[str], None]) -> None:
         """`note` receives warnings."""
         self._job, self._sites, self._note = job, sites, note
-        self._contract = TrainingContract([site.org for site in sites], *job.proposal.call(LATEST))
+        self._contract = TrainingContract([site.org for site in sites], *job.proposal.call(LATEST, may_chain=False))
         self._folder = Path(tempfile.mkdtemp())
         self._state = State(b"")
         self.shares: dict[str, SiteShare] = {}

@@ -1,4 +1,4 @@
-"""A tree job on four real daemons, one of which is killed in mid-round.
+"""A tree job on four real daemons, one of which is killed between two checkpoints.
 
 The test holds the round open by suspending a worker, so it does not depend on the machine's speed.
 """
@@ -13,7 +13,7 @@ from node.api import Member
 from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.learning.spec.modelfile import open_forest, open_model
-from node.ledger.contracts.training import JobState, Phase
+from node.ledger.contracts.training import JobState
 from tests.cluster.test_secure import ORGS, STRAGGLER, VICTIM, WITNESS, site, until, workers_suspended
 from tests.tools.tree_jobs import HEADER, trained_locally, tree_job, tree_rows
 
@@ -21,7 +21,7 @@ __all__ = ["site"]
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
-ROUNDS = 30
+ROUNDS = 100
 
 
 async def approve(file, seed, id_):
@@ -30,9 +30,9 @@ async def approve(file, seed, id_):
         await member.jobs.approve(id_.hex(), file)
 
 
-def awaits_only_the_straggler(job):
-    committed = {commitment.org for commitment in job.current.commitments}
-    return job.phase is Phase.COMMITTING and set(ORGS) - committed == {STRAGGLER}
+async def awaited(site, id_):
+    async with site.client(VICTIM) as client:
+        return (await client.jobs(id_))[0]["awaited"]
 
 
 async def test_a_daemon_that_is_killed_in_mid_round_does_not_change_the_trees(site, tools):
@@ -44,16 +44,16 @@ async def test_a_daemon_that_is_killed_in_mid_round_does_not_change_the_trees(si
     await site.same_head()
     await asyncio.gather(*(approve(file, seed, id_) for seed, file in enumerate(files)))
 
-    await until(site, id_, lambda job: job.training_round >= 6, "the first trees")
+    await until(site, id_, lambda job: job.sums >= 6, "the first trees")
     with workers_suspended(site, STRAGGLER):
-        before = await until(site, id_, awaits_only_the_straggler, "three masked histograms")
+        async with asyncio.timeout(60):
+            while await awaited(site, id_) != [STRAGGLER]:  # noqa: ASYNC110 no event
+                await asyncio.sleep(0.05)
         site.kill(VICTIM)
-    await until(site, id_, lambda job: job.phase is Phase.REDUCING, "the exchange of leaves and shares")
     site.launch(VICTIM)
     done = await until(site, id_, lambda job: not job.active, "the job to end")
 
-    assert (done.state, done.aggregation.secure) == (JobState.DONE, True)
-    assert set(before.current.commitments) < set(site.training_round(WITNESS, id_, before.training_round).commitments)
+    assert (done.state, done.aggregation.secure, done.chained) == (JobState.DONE, True, True)
     await site.same_head()
     models = set()
     for org in ORGS:

@@ -36,6 +36,7 @@ from node.ledger.contracts.training import (
 from node.testing.cluster import Cluster
 from node.testing.contract_bench import ContractBench
 from tests.tools.bulk_access import (
+    CHAINED,
     LEFT,
     NOTHING,
     OTHERS,
@@ -57,7 +58,7 @@ async def test_all_other_requests(tmp_path, monkeypatch):
     async with Cluster(6, network="memory") as cluster:
         owner, entitled, holder, left, late, outsider = (member.org for member in cluster.running)
         handlers = {org: cluster[org].up.exchange._served for org in (owner, entitled, holder)}
-        assert handlers[owner].keys() == {*TRAINING, *TASKS, *OTHERS}, "every kind of request needs a row"
+        assert handlers[owner].keys() == {*TRAINING, *CHAINED, *TASKS, *OTHERS}, "every kind of request needs a row"
         served = {}
 
         def check(server, peer, request, askers):

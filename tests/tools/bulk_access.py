@@ -25,6 +25,7 @@ TRAINING = {
         "RevealRequest",
     )
 }
+CHAINED = {"ChainRequest": set()}
 TASKS = {tag: set() for tag in ("TaskInput", "TaskResult", "TaskResultFile")}
 OTHERS = {
     # A participant reviews the program before it approves, and may have downloaded it before it left.

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from numpy.typing import NDArray
 
 from node.base.codec import decode
+from node.base.crypto import Ed25519Signer
 from node.base.ports import BulkRefused, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.averaging.fedavg import Buffers
@@ -288,6 +289,7 @@ class WorldMember:
         self.learner = FakeLearner(org, length)
         self.rows = FileRows(folder / "data.csv")
         self.key = X25519PrivateKey.generate()
+        self.node_key = Ed25519Signer(org.encode().ljust(32))
         self.alive = False
         self.behind = False
         self.chunk_s = 0.0
@@ -320,7 +322,8 @@ class WorldMember:
             rows=self.rows,
             fetcher=Fetcher(self.org, transport, clock, lambda: (self.key.private_bytes_raw(),), self._blame),
             on_work_done=self.server.changed,
-            members=lambda: self._world.bench.members.keys,
+            members=self._world.node_keys,
+            keyring=self,
             models=self.folder / "models",
             inputs=self.folder / "inputs",
             log=self.log.append,
@@ -332,6 +335,10 @@ class WorldMember:
         self.alive = True
         self.task = asyncio.create_task(self.engine.run())
         self.follow()
+
+    def signer(self, public_key: PublicKey) -> Ed25519Signer | None:
+        """See `Keyring`."""
+        return self.node_key if public_key == self.node_key.public_key else None
 
     def _observed(self, served: Served[Any]) -> Served[Any]:
         async def answer(peer: OrgId, request: Any) -> Chunks:
@@ -477,6 +484,11 @@ class TrainingWorld:
             else:
                 self.bench.call(org, "approve", approval)
         self._tell()
+
+    def node_keys(self) -> dict[OrgId, PublicKey]:
+        """The members of the network, with the keys that sign their chained sums."""
+        own = {org: PublicKey(member.node_key.public_key) for org, member in self.members.items()}
+        return {org: own.get(org, key) for org, key in self.bench.members.keys.items()}
 
     def reaches(self, org: OrgId, peer: OrgId) -> bool:
         """Whether `peer` is running, and no partition separates it from `org`."""

@@ -187,12 +187,19 @@ class TreeWorld(TrainingWorld):
     """A `TrainingWorld` with a tree job. Member `i` has `tree_rows(i)`. Mark the test `virtual_time`."""
 
     def __init__(
-        self, folder: Path, count: int = 4, recipe: Mapping[str, Any] | None = None, *, exact: bool = True, **terms: Any
+        self,
+        folder: Path,
+        count: int = 4,
+        recipe: Mapping[str, Any] | None = None,
+        *,
+        exact: bool = True,
+        chained: bool = False,
+        **terms: Any,
     ) -> None:
         encoded = json.dumps(recipe or tree_recipe(n_estimators=4)).encode()
         sums = sums_max(JobSpec.parse(encoded).recipe)
         super().__init__(folder, count, **{"recipe": encoded, "rounds": sums, "minimum": count, **terms})
-        self._is_exact = exact
+        self._options = {"exact": exact, "chained": chained}
         self.files = [member.folder / "data.csv" for member in self.members.values()]
         for seed, member in enumerate(self.members.values()):
             member.learner = InlineLearner(member.org)
@@ -200,4 +207,4 @@ class TreeWorld(TrainingWorld):
             self.files[seed].write_text(HEADER + tree_rows(seed))
 
     def proposal(self, terms: JobTerms, *_: Any, **__: Any) -> tuple[str, Any]:
-        return proposal(terms, exact_options(len(self.orgs)).aggregation, exact=self._is_exact)
+        return proposal(terms, exact_options(terms.minimum).aggregation, **self._options)

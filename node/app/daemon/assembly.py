@@ -151,6 +151,7 @@ class MemberNode(LedgerNode):
             models=self._folder.models.absolute(),
             inputs=self._folder.inputs,
             log=lambda text: self._log.info("training", note=text),
+            chain=self.chain,
             keyring=self._keys,
             behind=self._is_behind,
             egress=egress,

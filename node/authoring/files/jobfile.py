@@ -63,7 +63,7 @@ from node.ledger.contracts.training import (
 )
 from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
-from node.ledger.contracts.training.exact_types import EXACT_SINCE
+from node.ledger.contracts.training.exact_types import CHAINED_SINCE, EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import direction_problem
@@ -344,8 +344,11 @@ class JobProposal:
         """The aggregation terms."""
         return self.options.aggregation
 
-    def call(self, protocol: int) -> tuple[str, bytes]:
-        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`."""
+    def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
+        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`.
+
+        Trees chain their sums where the protocol and `may_chain` allow it. That doesn't change the model.
+        """
         # Imported lazily: it loads NumPy.
         from node.learning.spec.preprocessing import declared_length
 
@@ -364,7 +367,8 @@ class JobProposal:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
                 raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
             exact = replace(exact_options(self.terms.minimum), about=self.options.about)
-            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX)
+            chained = may_chain and recipe.family.sums_histograms and protocol >= CHAINED_SINCE
+            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX, chained=chained)
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
             raise JobFileError(

@@ -52,6 +52,7 @@ class ChainedSums:
     models: Models
     trainer: Trainer
     job_keys: JobKeyStore
+    chain_id: Digest
     keyring: Keyring | None
     node_keys: Callable[[], Mapping[OrgId, PublicKey]]
     running: Mapping[tuple[Digest, int], RunningRound]
@@ -111,7 +112,7 @@ class ChainedSums:
             secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
         setup = chained.Setup(
             org=services.org,
-            chain_id=b"",
+            chain_id=self.chain_id,
             job=job.id,
             training_round=record.training_round,
             base=record.base,

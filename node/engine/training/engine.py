@@ -19,7 +19,7 @@ from structlog.contextvars import bind_contextvars
 
 from node.base.codec import encode
 from node.base.ports import Clock, Entropy, Keyring, Sealer, StateReader, Transport, Writes
-from node.base.types import Digest, Height, OrgId, PublicKey, Tick, TrainingProgress
+from node.base.types import ZERO_DIGEST, Digest, Height, OrgId, PublicKey, Tick, TrainingProgress
 from node.core.averaging.round_plan import EGRESS_RULE, FAILED_RULE, PERMISSION_RULE
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
@@ -105,6 +105,7 @@ class TrainingEngine(Capability):
         models: Path,
         inputs: Path,
         log: Callable[[str], None],
+        chain: Digest = ZERO_DIGEST,
         keyring: Keyring | None = None,
         behind: Callable[[], bool] = lambda: False,
         egress: EgressPolicy = NO_LIMITS,
@@ -116,7 +117,8 @@ class TrainingEngine(Capability):
         """Set up the engine.
 
         - `on_work_done` is called after each work item, when requests that were refused may now be served.
-        - `members` returns the network's current members with their node keys. Chained sums need `keyring`.
+        - `members` returns the network's current members with their node keys.
+        - `chain` is the chain id. It and `keyring` are needed only to sign chained sums.
         - `models` and `inputs` are the folders for model files and encrypted updates.
         - `log` receives one-line messages for the operator, and `job_log` those for a job's own log.
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
@@ -146,7 +148,7 @@ class TrainingEngine(Capability):
         self._secure = SecureAggregation(services, self.job_keys, self._running)
         trainer = Trainer(services, self._models, self._secure, rows, self._loader, self._report)
         self._chained = ChainedSums(
-            services, self._models, trainer, self.job_keys, keyring, members, self._running, on_work_done
+            services, self._models, trainer, self.job_keys, chain, keyring, members, self._running, on_work_done
         )
         dispatcher = Dispatcher(
             org,

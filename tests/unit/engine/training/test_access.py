@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
+from node.base.codec import encode
 from node.engine.training.files import file_digest
-from node.engine.training.requests import ModelRequest, ModelTailRequest, OptimizerRequest
+from node.engine.training.requests import ChainRequest, ModelRequest, ModelTailRequest, OptimizerRequest
 from node.ledger.contracts.training import (
     Aggregation,
     Approve,
@@ -18,6 +19,7 @@ from node.ledger.contracts.training import (
     Start,
 )
 from tests.tools.bulk_access import (
+    CHAINED,
     LEFT,
     NOTHING,
     OUTSIDE,
@@ -28,6 +30,7 @@ from tests.tools.bulk_access import (
     UNAPPROVED,
 )
 from tests.tools.start_world import START, StartWorld, recipe_with
+from tests.tools.tree_jobs import TreeWorld
 
 
 @pytest.mark.virtual_time
@@ -86,3 +89,20 @@ async def test_training_requests(tmp_path):
         for role in ROLES
         if role != UNAPPROVED or tag.startswith(("Model", "Optimizer"))
     }
+
+
+@pytest.mark.virtual_time
+async def test_chained_sums_are_served_only_to_the_participants_of_a_running_job(tmp_path):
+    async with TreeWorld(tmp_path, 3, chained=True, participants=("m0", "m1"), minimum=2) as world:
+        request = ChainRequest(world.id, 1, bytes(16), b"", 0, 100)
+        why_not = world.members["m0"].server._served[request.TAG].why_not
+        world.take("m0", "approve", encode(Approve(world.id, NOTHING, 100)))
+        answers = {UNAPPROVED: why_not("m1", request)}
+        world.take("m1", "approve", encode(Approve(world.id, NOTHING, 100)))
+        assert why_not("m1", request) is None
+
+        answers[OUTSIDE] = why_not("m2", request)
+        world.take("m1", "leave", encode(Leave(world.id, "")))
+        answers[LEFT] = why_not("m1", request)
+
+    assert {role for role, why in answers.items() if why is None} == CHAINED[request.TAG]
