@@ -5,11 +5,9 @@ is at the same point at each upgrade on any machine.
 """
 
 import asyncio
-import compileall
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -26,12 +24,12 @@ from node.ledger.audit.query_record import read_query
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
-from tests.tools import ROOT, cheap_keys
+from tests.tools import ROOT, cheap_keys, previous_release
 from tests.tools.forking.client import LAUNCHER
+from tests.tools.previous_release import RELEASE_PROTOCOL, RELEASE_VERSION
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
-RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "05d26f6", "0.4.0", 3
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
 UPGRADES = (
     ("north", 2, Phase.COMMITTING),
@@ -55,16 +53,9 @@ ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 @pytest.fixture
 def release(tmp_path_factory) -> Path:
     """The folder with the previous release's `node` package."""
-    if shutil.which("git") is None:
-        pytest.skip(f"git is not installed, so release {RELEASE} is not available")
-    archive = subprocess.run(["git", "archive", RELEASE, "node"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"the git history of this copy does not contain release {RELEASE}")
-    folder = tmp_path_factory.mktemp("release")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
-    compileall.compile_dir(folder, quiet=2)
-    return folder
+    if (reason := previous_release.why_unavailable()) is not None:
+        pytest.skip(reason)
+    return previous_release.extract(tmp_path_factory.mktemp("release"), "node")
 
 
 @pytest.fixture

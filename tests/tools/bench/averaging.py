@@ -1,4 +1,4 @@
-"""Parts `averaging` and `scaling`: members average 100 MB and 40 MB each. The first compares with plain gRPC streams.
+"""Parts `averaging`, `peak-...` and `scaling-...`: members average 100 MB each, or 40 MB in the last.
 
 Each member is a process with a production `TrainingEngine` on a production `GrpcTransport`, and a learner that changes
 all float32 values by fixed amounts. A round's clock starts when all learners return their new vectors, and stops
@@ -10,8 +10,14 @@ members in one order, and each runs the real contract on a state in memory.
 The baseline is the same all-reduce on bare grpc.aio streams with the same mutual TLS, in chunks of 1 MiB, with
 float32 sums in memory and no commitments or disk. Times are medians, and each kind of job gets new processes. Memory is
 the highest resident size of any member, less its size before the job.
+
+A job's next round can start to train before the model is on disk. The raw `until_next_training_s` stops there.
+
+`..._peak_above_previous_mb`: that memory, less the previous release's for the same job. The raw numbers also have both
+versions' times.
 """
 
+import asyncio
 import shutil
 import statistics
 import time
@@ -21,17 +27,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.local.processes import ClusterError
+from tests.tools import ROOT, previous_release
 from tests.tools.bench import exchange
 from tests.tools.bench.crew import Crew, Message
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.namespaces import Namespaces
+from tests.tools.bench.progress import progress
 
 MEMBERS = 4
 VALUES = 25_000_000
 """float32: 100 MB."""
 BARE_ROUNDS = 5
 ROUNDS = 5
-MEMORY_ROUNDS = 20
-"""The length of the plain job in `averaging`, so that slow growth shows."""
+PEAK_ROUNDS = 9
+"""Enough for the heap to reach its size."""
+PEAK_KINDS = ("plain", "eight_bit", "secure", "trimmed")
 SCALING_VALUES = 10_000_000
 """40 MB, so that 16 members fit on one machine."""
 SCALING_ROUNDS = 3
@@ -44,7 +54,6 @@ AVERAGING_METRICS = (
     "trimmed_over_plain",
     "peak_memory_over_model",
 )
-SCALING_METRICS = tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in SCALING_MEMBERS)
 
 
 @dataclass(slots=True)
@@ -55,6 +64,8 @@ class _Round:
     started: float = 0.0
     committed: float = 0.0
     """When all members had executed the last commitment."""
+    next_training: float = 0.0
+    """When all members could train on the new model."""
     reports: list[Message] = field(default_factory=list)
     """From each member, once it has the new model."""
 
@@ -69,8 +80,7 @@ class _Round:
 async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Metric]:
     """The ratios in `AVERAGING_METRICS`. Raises `ClusterError`."""
     bare = await measure_bare(root, values)
-    rounds = {"plain": MEMORY_ROUNDS, "eight_bit": ROUNDS, "secure": ROUNDS, "trimmed": ROUNDS}
-    jobs = {kind: await measure_job(root, kind, MEMBERS, values, count) for kind, count in rounds.items()}
+    jobs = {kind: await measure_job(root, kind, MEMBERS, values, ROUNDS) for kind in PEAK_KINDS}
     plain_s, model_mb = jobs["plain"]["round_p50_s"], values * 4 / 1e6
     peaks = {f"{kind}_mb": job["peak_above_idle_mb"] for kind, job in jobs.items()}
     return [
@@ -82,18 +92,34 @@ async def measure_averaging(root: Path, *, values: int = VALUES) -> list[Metric]
     ]
 
 
-async def measure_scaling(root: Path, *, values: int = SCALING_VALUES) -> list[Metric]:
-    """The round times in `SCALING_METRICS`, with each member's traffic and memory. Raises `ClusterError`."""
-    metrics = []
-    for name in SCALING_METRICS:
-        kind, count, *_ = name.split("_")
-        job = await measure_job(root, kind, int(count), values, SCALING_ROUNDS)
-        metrics.append(Metric(name, job["round_p50_s"], job))
-    return metrics
+async def measure_peak(root: Path, kind: str, count: int, *, values: int = VALUES) -> list[Metric]:
+    """`{kind}_peak_above_previous_mb`, over `count` rounds. Raises `ClusterError`."""
+    before = await measure_job(root, kind, MEMBERS, values, count, code=await previous_code(root))
+    job = await measure_job(root, kind, MEMBERS, values, count)
+    added_mb = job["peak_above_idle_mb"] - before["peak_above_idle_mb"]
+    return [Metric(f"{kind}_peak_above_previous_mb", added_mb, job | as_previous(before))]
+
+
+async def previous_code(root: Path) -> Path:
+    """A folder with the previous release and its tools."""
+    paths = ("node", "tests/__init__.py", "tests/tools")
+    return await asyncio.to_thread(previous_release.extract, root / previous_release.RELEASE, *paths)
+
+
+def as_previous(raw: dict[str, float]) -> dict[str, float]:
+    """Name raw numbers as those of the previous release."""
+    return {f"previous_{name}": value for name, value in raw.items()}
+
+
+async def measure_scaling(root: Path, kind: str, members: int, *, values: int = SCALING_VALUES) -> list[Metric]:
+    """The round time, with each member's traffic and memory. Raises `ClusterError`."""
+    job = await measure_job(root, kind, members, values, SCALING_ROUNDS)
+    return [Metric(f"{kind}_{members}_members_s", job["round_p50_s"], job)]
 
 
 async def measure_bare(root: Path, values: int) -> dict[str, float]:
     """Time the baseline. Raises `ClusterError`."""
+    progress("bare gRPC streams")
     seconds = []
     async with _linked(root, MEMBERS, values) as crew:
         crew.tell({"listen": True})
@@ -108,12 +134,21 @@ async def measure_bare(root: Path, values: int) -> dict[str, float]:
     return {"bare_p50_s": statistics.median(seconds), "bare_min_s": min(seconds), "bare_max_s": max(seconds)}
 
 
-async def measure_job(root: Path, kind: str, members: int, values: int, count: int) -> dict[str, float]:
+async def measure_job(
+    root: Path, kind: str, members: int, values: int, count: int, *, code: Path = ROOT, links: Namespaces | None = None
+) -> dict[str, float]:
     """Run `count` rounds of one of the `exchange.KINDS`. CPU time and traffic are per member and round."""
-    async with _linked(root, members, values) as crew:
+    progress(f"{kind} job of {members} members, with the code in {code}")
+    orgs, raw = [org_name(index) for index in range(members)], {}
+    async with _linked(root, members, values, code, links) as crew:
         crew.tell({"job": kind, "rounds": count})
         rounds = await _conduct(crew, members, count)
-    return {
+        if links is not None:
+            raw["tcp_mb"] = statistics.fmean(map(links.tcp_bytes, orgs)) / count / 1e6
+            raw["ethernet_mb"] = statistics.fmean(map(links.ethernet_bytes, orgs)) / count / 1e6
+    if waits := [one.next_training - one.started for one in rounds if one.next_training]:
+        raw["until_next_training_s"] = statistics.median(waits)
+    return raw | {
         "round_p50_s": statistics.median(one.seconds for one in rounds),
         "round_min_s": min(one.seconds for one in rounds),
         "round_max_s": max(one.seconds for one in rounds),
@@ -125,10 +160,13 @@ async def measure_job(root: Path, kind: str, members: int, values: int, count: i
 
 
 @asynccontextmanager
-async def _linked(root: Path, members: int, values: int) -> AsyncIterator[Crew]:
-    folder = root / "members"
-    arguments = [(org_name(index), str(values), str(folder / org_name(index))) for index in range(members)]
-    async with Crew(exchange.MODULE, arguments, root / "exchange.log") as crew:
+async def _linked(
+    root: Path, members: int, values: int, code: Path = ROOT, links: Namespaces | None = None
+) -> AsyncIterator[Crew]:
+    folder, orgs = root / "members", [org_name(index) for index in range(members)]
+    hosts, prefixes = places(orgs, links)
+    arguments = [(org, str(values), str(folder / org), host) for org, host in zip(orgs, hosts, strict=True)]
+    async with Crew(exchange.MODULE, arguments, root / "exchange.log", code=code, prefixes=prefixes) as crew:
         crew.tell({"members": [message["hello"] for message in await crew.gather("hello")]})
         await crew.gather("linked")
         yield crew
@@ -144,6 +182,8 @@ async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
         match message:
             case {"submit": [str(method), str(payload)]}:
                 crew.tell({"call": [org_name(index), method, payload]})
+            case {"began": int(number), "at": float(at)}:
+                rounds[number - 1].next_training = max(rounds[number - 1].next_training, at)
             case {"trained": int(number)}:
                 rounds[number].trained += 1
                 if rounds[number].trained == members:
@@ -154,12 +194,20 @@ async def _conduct(crew: Crew, members: int, count: int) -> list[_Round]:
             case {"held": int(number)}:
                 rounds[number].reports.append(message)
                 if len(rounds[number].reports) == members:
+                    progress(f"round {number} of {count}: {rounds[number].seconds:.1f} s")
                     crew.tell({"train": number + 1})
             case {"error": str(error)}:
                 raise ClusterError(f"{org_name(index)} failed: {error}")
             case _:
                 raise ClusterError(f"unexpected message from {org_name(index)}: {str(message)[:200]}")
     return rounds[1:]
+
+
+def places(orgs: list[str], links: Namespaces | None) -> tuple[list[str], list[list[str]]]:
+    """The members' IP addresses, and the prefixes of their commands."""
+    if links is None:
+        return ["127.0.0.1"] * len(orgs), []
+    return list(map(links.address, orgs)), list(map(links.enter, orgs))
 
 
 def org_name(index: int) -> str:

@@ -1,4 +1,4 @@
-"""Part `consensus-training`: how much longer a transaction takes while the members train.
+"""Parts `consensus-training` and `consensus-long-rounds`: how much longer a transaction takes while members train.
 
 `latency_p99_training_over_idle`: four daemons; the latency of one transaction after the other, submitted to final,
 while all four train the scenario `heart`, over the same before the job is proposed. 99th percentiles. A training round
@@ -23,6 +23,7 @@ from node.local.run import propose_and_approve
 from node.local.screen import Screen
 from tests.tools.bench.consensus import final_latencies
 from tests.tools.bench.metrics import Metric, percentile, ratio
+from tests.tools.bench.progress import progress
 
 SCENARIO = "heart"
 ROUNDS = 400
@@ -41,25 +42,23 @@ class _Latencies:
     training_rounds: int
 
 
-async def measure_busy(root: Path) -> list[Metric]:
-    """`latency_p99_training_over_idle`. Raises `ClusterError`, `OperatorError`."""
+async def measure_busy(root: Path, *, has_long_rounds: bool) -> list[Metric]:
+    """`latency_p99_training_over_idle` or `long_rounds_over_idle`. Raises `ClusterError`, `OperatorError`."""
     scenario = read_scenario(SCENARIO)
-    short = await _latencies(root / "short", scenario, scenario.folder / "job.json")
-    long = await _latencies(root / "long", scenario, write_long_job(root, scenario))
+    job_file = write_long_job(root, scenario) if has_long_rounds else scenario.folder / "job.json"
+    latencies = await _latencies(root, scenario, job_file)
     raw = {
-        "training_p99_ms": percentile(short.training, PERCENT) * 1000,
-        "idle_p99_ms": percentile(short.idle, PERCENT) * 1000,
-        "training_p50_ms": percentile(short.training, 50) * 1000,
-        "idle_p50_ms": percentile(short.idle, 50) * 1000,
-        "training_rounds": float(short.training_rounds),
-        "long_rounds_over_idle": percentile(long.training, PERCENT) / percentile(long.idle, PERCENT),
-        "long_rounds": float(long.training_rounds),
+        "training_p99_ms": percentile(latencies.training, PERCENT) * 1000,
+        "idle_p99_ms": percentile(latencies.idle, PERCENT) * 1000,
+        "training_p50_ms": percentile(latencies.training, 50) * 1000,
+        "idle_p50_ms": percentile(latencies.idle, 50) * 1000,
+        "training_rounds": float(latencies.training_rounds),
     }
-    return [ratio("latency_p99_training_over_idle", raw["training_p99_ms"], raw["idle_p99_ms"], raw)]
+    name = "long_rounds_over_idle" if has_long_rounds else "latency_p99_training_over_idle"
+    return [ratio(name, raw["training_p99_ms"], raw["idle_p99_ms"], raw)]
 
 
 async def _latencies(root: Path, scenario: Scenario, job_file: Path) -> _Latencies:
-    await asyncio.to_thread(root.mkdir)
     members = member_names(scenario, None)
     cluster = ProcessCluster(root, [org for org, _ in members], one_session=True)
     try:
@@ -88,6 +87,7 @@ def write_long_job(root: Path, scenario: Scenario) -> Path:
 @asynccontextmanager
 async def training(cluster: ProcessCluster, job_file: Path, shares: Sequence[Share]) -> AsyncIterator[bytes]:
     """Run the body while all members train; yields the job's id. Raises `ClusterError` if the job stops meanwhile."""
+    progress("starting the job")
     id_ = await propose_and_approve(cluster, job_file, shares, ROUNDS, Screen(Console(quiet=True)))
     await _until_they_train(cluster, shares[0].org, id_)
     yield id_

@@ -7,27 +7,31 @@ import shutil
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
-import uvloop
 from rich.console import Console
 from rich.table import Table
 
 from node.base.errors import EXPLAINED
 from node.local.command import clusters_folder
 from node.local.signals import until_signalled
-from tests.tools.bench.growth import COUNT
-from tests.tools.bench.metrics import Metric, as_json, describe_machine, machine, results_file, save_json
+from tests.tools.bench.isolated import measure_isolated
+from tests.tools.bench.metrics import Metric, as_json, describe_machine, machine, median_of, results_file, save_json
 from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
+from tests.tools.bench.progress import progress
 from tests.tools.bench.trees import TABLE
+
+SECONDS_MAX = 900
+"""Without `--count`, a part should take at most three minutes on two idle cores."""
 
 
 def main(description: str) -> None:
     """Parse the options and run; exit code 0 only when every part that can run here gave its metrics."""
     options = _options(description)
     try:
-        sys.exit(uvloop.run(until_signalled(_run(options), "bench")))
+        sys.exit(asyncio.run(until_signalled(_run(options), "bench")))
     except TimeoutError:
-        sys.exit("bench: a part took longer than it may; is something else running on this machine?")
+        sys.exit(f"bench: a part did not finish within {SECONDS_MAX} s; is something else running on this machine?")
     except EXPLAINED as error:
         sys.exit(f"bench: {error}")
 
@@ -36,57 +40,64 @@ def _options(description: str) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument(
-        "part",
-        nargs="?",
-        choices=part_names(),
-        help="the part to measure (default: all but those that take very long)",
-    )
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"any of: {', '.join(part_names())}")
     parser.add_argument("--json", type=Path, metavar="FILE", help="where to save the results (default: in build/bench)")
-    parser.add_argument(
-        "--count", type=int, default=COUNT, help=f"training rounds, tasks and transfers in `memory` (default: {COUNT})"
-    )
+    parser.add_argument("--runs", type=int, default=1, help="repeat each part, and report the medians (default: 1)")
+    parser.add_argument("--count", type=int, help="the number of rounds, trees, blocks or studies, where it can vary")
     parser.add_argument(
         "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for bench-drafts (default: {TABLE})"
     )
     options = parser.parse_args()
-    if options.count < 1:
-        parser.error(f"--count must be at least 1, not {options.count}")
+    for name in ("runs", "count"):
+        if (number := getattr(options, name)) is not None and number < 1:
+            parser.error(f"--{name} must be at least 1, not {number}")
+    for name in options.parts:
+        if not chosen_parts(name):
+            parser.error(f"there is no part {name!r}; --help lists them")
     return options
 
 
 async def _run(options: argparse.Namespace) -> int:
     console, taken_on = Console(highlight=False, markup=False), machine()
-    path, unfinished = options.json or results_file(options.part or "all"), chosen_parts(options.part)
+    path = options.json or results_file("-".join(options.parts[:3]) or "all")
+    unfinished = list(dict.fromkeys(part for name in options.parts or [None] for part in chosen_parts(name)))
     found: list[Metric] = []
-    skipped: dict[str, str] = {}
+    report: dict[str, Any] = {"runs": {}, "seconds": {}, "skipped": {}, "unfinished": unfinished}
     console.print(f"{describe_machine(taken_on)}\nsaving results to {path}", soft_wrap=True)
     while True:
-        save_json(path, {**as_json(found, taken_on), "skipped": skipped, "unfinished": unfinished})
+        save_json(path, as_json(found, taken_on) | report)
         if not unfinished:
             return 0
         name = unfinished.pop(0)
         if (reason := PARTS[name].why_skipped()) is not None:
-            skipped[name] = reason
+            report["skipped"][name] = reason
             console.print(f"skipping {name}: {reason}", soft_wrap=True)
             continue
-        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}")
-        metrics = await _measure(name, options)
-        _show(console, metrics)
-        found += metrics
+        console.print(f"measuring {name}: {', '.join(PARTS[name].metrics)}", soft_wrap=True)
+        since = time.monotonic()
+        runs = [await _measure(name, number, options) for number in range(1, options.runs + 1)]
+        report["seconds"][name] = round((time.monotonic() - since) / options.runs)
+        by_metric = list(zip(*runs, strict=True))
+        report["runs"] |= {each[0].name: [metric.value for metric in each] for each in by_metric}
+        medians = list(map(median_of, by_metric))
+        _show(console, medians)
+        found += medians
 
 
-async def _measure(name: str, options: argparse.Namespace) -> list[Metric]:
-    root = clusters_folder() / f"bench-{name}-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+async def _measure(name: str, run: int, options: argparse.Namespace) -> list[Metric]:
+    root = clusters_folder() / f"bench-{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
     root.mkdir(parents=True)
+    since = time.monotonic()
     try:
-        async with asyncio.timeout(PARTS[name].seconds_max):
-            metrics = await PARTS[name].measure(Place(root, options.count, options.table))
+        async with asyncio.timeout(None if options.count else SECONDS_MAX):
+            metrics = await measure_isolated(name, Place(root, options.count or PARTS[name].count, options.table))
     except asyncio.CancelledError:
         shutil.rmtree(root)
         raise
     # A part that failed leaves its folder behind, for the logs.
     shutil.rmtree(root)
+    values = ", ".join(f"{metric.name} {metric.value:.4g}" for metric in metrics)
+    progress(f"run {run} of {options.runs} took {time.monotonic() - since:.0f} s: {values}")
     return metrics
 
 

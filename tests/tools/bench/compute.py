@@ -1,4 +1,4 @@
-"""Part `compute`: tasks on four daemons that lend a core each, and a hundred organisations in a simulation.
+"""Parts `compute-...`: tasks on four daemons that lend a core each, and a hundred organisations in a simulation.
 
 A task's time runs from its proposal until its owner has the combined result. The program is a stranger's: it runs
 behind walls where the machine has them, and its processes start anew for each task. Medians of three runs.
@@ -13,7 +13,8 @@ time, a quarter. These items wait instead of computing; otherwise the others wou
 import asyncio
 import logging
 import time
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 from pathlib import Path
 from statistics import median
@@ -24,6 +25,7 @@ from node.base.machine import usable_cores
 from node.local.processes import ClusterError, ProcessCluster
 from node.programs.sandbox import why_not
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.progress import progress
 from tests.tools.lending import jain_index, plan_over_bound
 
 ORGS = ("owner", "second", "third", "killed")
@@ -31,6 +33,11 @@ ITEMS = 1_000
 ITEM_S = 0.02
 WAITING_ITEM_S = 0.04
 EMPTY_ITEMS = 10_000
+DASK_ITEMS = 2_000
+"""Fewer, because Dask needs over half a minute for `EMPTY_ITEMS`."""
+SIMULATED_ORGS = 100
+SIMULATED_ITEMS = 50_000
+SIMULATED_MINUTES = 10
 RUNS = 3
 LOOK_S = 0.05
 PROGRAM = """
@@ -49,10 +56,49 @@ def combine(results, config):
 """
 
 
-async def measure_compute(root: Path) -> list[Metric]:
-    """The metrics of real daemons. Raises `ClusterError`, `OperatorError`."""
-    cores = min(usable_cores(), len(ORGS))
-    dask_s = await asyncio.to_thread(_dask_seconds, cores)
+async def measure_work(root: Path) -> list[Metric]:
+    """`wall_over_work`. Raises `ClusterError`, `OperatorError`."""
+    async with _lending(root) as (_, timer):
+        wall_s = median([await timer.seconds(ITEMS, compute_s=ITEM_S) for _ in range(RUNS)])
+    work_s = ITEMS * ITEM_S / _cores()
+    return [ratio("wall_over_work", wall_s, work_s, {"wall_s": wall_s, "work_s": work_s})]
+
+
+async def measure_empty(root: Path) -> list[Metric]:
+    """`empty_items_over_dask`. Raises `ClusterError`, `OperatorError`."""
+    dask_rate = DASK_ITEMS / await asyncio.to_thread(_dask_seconds, _cores())
+    async with _lending(root) as (_, timer):
+        rate = EMPTY_ITEMS / median([await timer.seconds(EMPTY_ITEMS) for _ in range(RUNS)])
+    return [ratio("empty_items_over_dask", rate, dask_rate, {"items_per_s": rate, "dask_items_per_s": dask_rate})]
+
+
+async def measure_killed(root: Path) -> list[Metric]:
+    """`killed_over_share`. Raises `ClusterError`, `OperatorError`."""
+    async with _lending(root) as (cluster, timer):
+        whole_s = median([await timer.seconds(ITEMS, wait_s=WAITING_ITEM_S) for _ in range(RUNS)])
+        killed_s = median([await _with_one_killed(cluster, timer, whole_s / 2) for _ in range(RUNS)])
+    share_s = whole_s / len(ORGS)
+    return [Metric("killed_over_share", (killed_s - whole_s) / share_s, {"killed_s": killed_s, "whole_s": whole_s})]
+
+
+def measure_plan(items: int) -> list[Metric]:
+    """`plan_over_bound`."""
+    raw = {"organisations": SIMULATED_ORGS, "items": items}
+    return [Metric("plan_over_bound", plan_over_bound(orgs=SIMULATED_ORGS, items=items), raw)]
+
+
+def measure_fairness(minutes: int) -> list[Metric]:
+    """`jain_index`, after so many simulated minutes."""
+    raw = {"organisations": SIMULATED_ORGS, "minutes": minutes}
+    return [Metric("jain_index", jain_index(orgs=SIMULATED_ORGS, minutes=minutes), raw)]
+
+
+def _cores() -> int:
+    return min(usable_cores(), len(ORGS))
+
+
+@asynccontextmanager
+async def _lending(root: Path) -> AsyncIterator[tuple[ProcessCluster, "_Timer"]]:
     cluster = ProcessCluster(root, ORGS, one_session=True)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(asyncio.to_thread, cluster.stop)
@@ -62,29 +108,7 @@ async def measure_compute(root: Path) -> list[Metric]:
         for member in members:
             await member.programs.allow(root / "work.py")
             await member.resources.offer(root / "offer.toml")
-        timer = _Timer(members[0], root)
-        wall_s = median([await timer.seconds(ITEMS, compute_s=ITEM_S) for _ in range(RUNS)])
-        empty_s = median([await timer.seconds(EMPTY_ITEMS) for _ in range(RUNS)])
-        whole_s = median([await timer.seconds(ITEMS, wait_s=WAITING_ITEM_S) for _ in range(RUNS)])
-        killed_s = median([await _with_one_killed(cluster, timer, whole_s / 2) for _ in range(RUNS)])
-    work_s, share_s = ITEMS * ITEM_S / cores, whole_s / len(ORGS)
-    rates = {"items_per_s": EMPTY_ITEMS / empty_s, "dask_items_per_s": EMPTY_ITEMS / dask_s}
-    return [
-        ratio("wall_over_work", wall_s, work_s, {"wall_s": wall_s, "work_s": work_s}),
-        ratio("empty_items_over_dask", dask_s, empty_s, rates),
-        Metric("killed_over_share", (killed_s - whole_s) / share_s, {"killed_s": killed_s, "whole_s": whole_s}),
-    ]
-
-
-async def measure_plans() -> list[Metric]:
-    """The metrics of the simulation."""
-    orgs, items = 100, 100_000
-    plan = await asyncio.to_thread(plan_over_bound, orgs=orgs, items=items)
-    fairness = await asyncio.to_thread(jain_index, orgs=orgs)
-    return [
-        Metric("plan_over_bound", plan, {"organisations": orgs, "items": items}),
-        Metric("jain_index", fairness, {"organisations": orgs}),
-    ]
+        yield cluster, _Timer(members[0], root)
 
 
 class _Timer:
@@ -97,6 +121,7 @@ class _Timer:
 
     async def seconds(self, items: int, *, compute_s: float = 0, wait_s: float = 0) -> float:
         """How long a task takes. Raises `ClusterError` unless each item counted once."""
+        progress(f"a task of {items} items")
         # With a number of its own, no task finds the warm processes of the one before.
         config = f"compute_s = {compute_s}, wait_s = {wait_s}, number = {next(self._numbers)}"
         self._file.write_text(f'program = "work.py"\nsplit = {items}\nconfig = {{ {config} }}\n')
@@ -138,7 +163,8 @@ def _dask_seconds(cores: int) -> float:
     quiet = {"dashboard_address": "127.0.0.1:0", "silence_logs": logging.CRITICAL}
     with LocalCluster(n_workers=cores, threads_per_worker=1, **quiet) as cluster, Client(cluster) as client:
         for _ in range(RUNS):
+            progress(f"{DASK_ITEMS} items on Dask")
             since = time.monotonic()
-            client.gather(client.map(abs, range(EMPTY_ITEMS), pure=False))
+            client.gather(client.map(abs, range(DASK_ITEMS), pure=False))
             seconds.append(time.monotonic() - since)
     return median(seconds)

@@ -35,6 +35,7 @@ from tests.tools.bench import echo
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import sync_seconds
 from tests.tools.bench.metrics import Metric, percentile, ratio
+from tests.tools.bench.progress import progress
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 TRANSACTION_BYTES = 250
@@ -160,6 +161,8 @@ async def final_latencies(
     seconds = []
     async with cluster.client(org) as client:
         for number in range(first, first + WARM_UP + count):
+            if len(seconds) % 200 == WARM_UP:
+                progress(f"transaction {len(seconds) - WARM_UP + 1} of {count}")
             await asyncio.sleep(pause_s)
             since = time.perf_counter()
             outcome = await client.submit("sharing", "register", registration(number))
@@ -185,6 +188,7 @@ class _Load:
 
 async def committed_rate(cluster: ProcessCluster) -> float:
     """Committed transactions per second, over all members. Raises `ClusterError`."""
+    progress("full load")
     loads = {org: _Load() for org in cluster.orgs}
     after = dict(zip(cluster.orgs, cluster.orgs[1:] + cluster.orgs[:1], strict=True))
     since = time.monotonic()

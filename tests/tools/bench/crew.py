@@ -24,19 +24,34 @@ STOP_S_MAX = 5.0
 Message = dict[str, Any]
 
 
+def environment_for(code: Path) -> dict[str, str]:
+    """The environment in which a process and its children import Lepton and its tools from the folder `code`."""
+    return os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, (str(code), os.environ.get("PYTHONPATH"))))}
+
+
 class Crew:
     """Workers 0, 1, ... of one module each; `async with` starts and ends them."""
 
     def __init__(
-        self, module: str, arguments: Sequence[Sequence[str]], log: Path, environment: Mapping[str, str] | None = None
+        self,
+        module: str,
+        arguments: Sequence[Sequence[str]],
+        log: Path,
+        environment: Mapping[str, str] | None = None,
+        *,
+        code: Path = ROOT,
+        prefixes: Sequence[Sequence[str]] = (),
     ) -> None:
         """One process per element of `arguments`; what they write on stderr goes to the file `log`.
 
-        They inherit this process's environment, and `environment` is added.
+        They inherit this process's environment, and `environment` is added. `code` is the folder that they import
+        from. `prefixes` has the words to put before each one's command, if any.
         """
         self._module = module
         self._arguments = arguments
         self._log = log
+        self._code = code
+        self._prefixes = prefixes or [()] * len(arguments)
         self._environment = {**os.environ, **(environment or {})}
         self._processes: list[asyncio.subprocess.Process] = []
         self._readers: list[asyncio.Task[None]] = []
@@ -44,8 +59,8 @@ class Crew:
 
     async def __aenter__(self) -> Self:
         try:
-            for arguments in self._arguments:
-                await self._start(arguments)
+            for prefix, arguments in zip(self._prefixes, self._arguments, strict=True):
+                await self._start(prefix, arguments)
         except BaseException:
             await self._stop()
             raise
@@ -85,11 +100,11 @@ class Crew:
             found[index] = message
         return [found[index] for index in sorted(found)]
 
-    async def _start(self, arguments: Sequence[str]) -> None:
+    async def _start(self, prefix: Sequence[str], arguments: Sequence[str]) -> None:
         with self._log.open("ab") as log:
             process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", self._module, *arguments),
-                cwd=ROOT,
+                *(*prefix, sys.executable, "-m", self._module, *arguments),
+                cwd=self._code,
                 env=self._environment,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,

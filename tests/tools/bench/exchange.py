@@ -1,7 +1,7 @@
 """One member of the averaging measurement: a training engine on the real transport, and the bare butterfly.
 
-Run as `python -m tests.tools.bench.exchange ORG VALUES FOLDER` by `Crew`. The ledger is the real contract on
-a state in memory; the conductor sends every transaction to all members in one order, so all states are the same.
+Run as `python -m tests.tools.bench.exchange ORG VALUES FOLDER HOST` by `Crew`. The ledger is the real contract
+on a state in memory; the conductor sends every transaction to all members in one order, so all states are the same.
 """
 
 import asyncio
@@ -65,6 +65,7 @@ KINDS = {
     "plain": Aggregation(bits=24),
     "eight_bit": Aggregation(bits=8),
     "secure": Aggregation(secure=True, max_update_billionths=4 * 10**9),
+    "secure_16_bit": Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9),
     "trimmed": Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24),
 }
 CHANGE_VALUES = 100_003
@@ -121,6 +122,7 @@ class GatedLearner(FakeLearner):
         progress: Callable[[str], None],
     ) -> Trained:
         """See `Learner`."""
+        self._say({"began": training_round, "at": time.monotonic()})
         await self.may_train[training_round].wait()
         # Like a reply from the training process, the new model is collected in pieces.
         values, new = np.frombuffer(base, dtype="<f4"), io.BytesIO()
@@ -135,8 +137,9 @@ class GatedLearner(FakeLearner):
 class BenchMember:
     """One member from its start until the conductor is gone."""
 
-    def __init__(self, worker: Worker, org: OrgId, values: int, folder: Path) -> None:
+    def __init__(self, worker: Worker, org: OrgId, values: int, folder: Path, host: str) -> None:
         self._worker = worker
+        self._host = host
         self._org = org
         self._tls = make_tls_secret(org)
         self._members = Acquaintances(org, self._tls.certificate)
@@ -152,7 +155,7 @@ class BenchMember:
             on_message=self._on_message,
             on_link=lambda peer, up: self._links.set(),
             bulk_server=lambda peer, request: self._server.serve(peer, request),
-            listen="127.0.0.1:0",
+            listen=f"{host}:0",
         )
         self._folder = folder
 
@@ -195,6 +198,7 @@ class BenchMember:
             "org": self._org,
             "certificate": self._tls.certificate.hex(),
             "data_key": self._data_key.public_key().public_bytes_raw().hex(),
+            "host": self._host,
             "port": self._transport.bound_port,
         }
         self._worker.say({"hello": hello})
@@ -202,7 +206,7 @@ class BenchMember:
             org = OrgId(member["org"])
             self._members.accepted[org] = bytes.fromhex(member["certificate"])
             self._members.data_keys[org] = PublicKey(bytes.fromhex(member["data_key"]))
-            self._members.where[org] = (f"127.0.0.1:{member['port']}",)
+            self._members.where[org] = (f"{member['host']}:{member['port']}",)
         self._transport.recheck()
         while len(self._transport.connected()) < len(self._members.orgs()) - 1:
             self._links.clear()
@@ -361,9 +365,9 @@ def _peak_bytes() -> int:
     return peak
 
 
-async def _run(org: str, values: int, folder: Path) -> None:
+async def _run(org: str, values: int, folder: Path, host: str) -> None:
     worker = await Worker.open()
-    await BenchMember(worker, OrgId(org), values, folder).run()
+    await BenchMember(worker, OrgId(org), values, folder, host).run()
 
 
 if __name__ == "__main__":
@@ -371,4 +375,4 @@ if __name__ == "__main__":
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     gc.set_threshold(*COLLECT_AFTER)
-    uvloop.run(_run(sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])))
+    uvloop.run(_run(sys.argv[1], int(sys.argv[2]), Path(sys.argv[3]), sys.argv[4]))

@@ -1,6 +1,6 @@
 """Parts `memory-...`: whether a daemon grows with the number of training rounds, tasks or transfers.
 
-Four daemons repeat a workload, 100 times by default, while their resident memory is sampled every 50 ms. Each metric is
+Four daemons repeat a workload, 50 times by default, while their resident memory is sampled every 50 ms. Each metric is
 the peak over the whole run divided by the peak during its first tenth, for the worst member: 1 means no growth. Peaks
 are compared, because memory that only the cycle collector frees rises and falls.
 
@@ -25,9 +25,10 @@ from node.local.processes import ClusterError, ProcessCluster
 from node.local.run import allow_unsandboxed_programs, propose_and_approve
 from node.local.screen import Screen
 from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
+from tests.tools.bench.progress import progress
 from tests.tools.noise import write_noise
 
-COUNT = 100
+COUNT = 50
 SAMPLE_S = 0.05
 POLL_S = 0.2
 SETTLE_S = 13.0
@@ -89,6 +90,8 @@ async def _peaks(cluster: ProcessCluster, workload: AsyncIterator[int]) -> dict[
     async def work() -> None:
         nonlocal done
         async for number in workload:
+            if number // 5 > done // 5:
+                progress(f"{number} done")
             done = number
 
     working = asyncio.create_task(work())

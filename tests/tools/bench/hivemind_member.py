@@ -1,4 +1,4 @@
-"""One hivemind peer of the part `peers`, which `Crew` runs as `python -m MODULE INDEX VALUES CHANGES`.
+"""One hivemind peer of the part `peers`, which `Crew` runs as `python -m MODULE INDEX VALUES CHANGES HOST`.
 
 `CHANGES` is a .npy file with a row per member: what it adds to the model in each round, repeated to the model's size.
 hivemind forks, so this process has no event loop and imports nothing from Lepton.
@@ -16,8 +16,7 @@ import numpy as np
 import torch
 from hivemind.averaging.control import AveragingStage
 
-LOOPBACK_ONLY = {
-    "host_maddrs": ["/ip4/127.0.0.1/tcp/0"],
+KNOWN_PEERS_ONLY = {
     "use_ipfs": False,
     "use_relay": False,
     "use_auto_relay": False,
@@ -34,7 +33,8 @@ POLL_S = 0.01
 class Peer:
     """A `DecentralizedAverager` with its DHT node. Each method answers one message of the conductor."""
 
-    def __init__(self, index: int, values: int, changes: np.ndarray, opened: ExitStack) -> None:
+    def __init__(self, index: int, values: int, changes: np.ndarray, host: str, opened: ExitStack) -> None:
+        self._host = host
         self._index = index
         self._values = values
         self._changes = changes
@@ -42,7 +42,7 @@ class Peer:
 
     def join(self, peers: list[str]) -> list[str]:
         """Start, and return this peer's addresses."""
-        dht = hivemind.DHT(peers, start=True, **LOOPBACK_ONLY)
+        dht = hivemind.DHT(peers, start=True, host_maddrs=[f"/ip4/{self._host}/tcp/0"], **KNOWN_PEERS_ONLY)
         self._opened.callback(dht.shutdown)
         tensors = [torch.zeros(min(TENSOR_VALUES, self._values - at)) for at in range(0, self._values, TENSOR_VALUES)]
         count = len(self._changes)
@@ -88,14 +88,14 @@ class Peer:
                 yield tensor.numpy(), np.resize(np.roll(pattern, -at * TENSOR_VALUES), len(tensor))
 
 
-def main(index: int, values: int, changes: np.ndarray) -> None:
+def main(index: int, values: int, changes: np.ndarray, host: str) -> None:
     """Answer the conductor until it is gone."""
     # The members share the cores, so idle OpenMP threads would spin at the others' expense.
     torch.set_num_threads(1)
     answers = os.dup(1)
     os.dup2(2, 1)
     with ExitStack() as opened:
-        peer = Peer(index, values, changes, opened)
+        peer = Peer(index, values, changes, host, opened)
         methods = {"join": peer.join, "train": peer.train, "average": peer.average, "check": peer.check}
         for line in sys.stdin:
             ((name, argument),) = json.loads(line).items()
@@ -103,4 +103,4 @@ def main(index: int, values: int, changes: np.ndarray) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), int(sys.argv[2]), np.load(sys.argv[3]))
+    main(int(sys.argv[1]), int(sys.argv[2]), np.load(sys.argv[3]), sys.argv[4])

@@ -1,7 +1,8 @@
-"""Part `memory`: whether a daemon grows with its chain. It takes many minutes and runs only when it is named.
+"""Part `memory`: whether a daemon grows with its chain.
 
 `memory_growth`: a network of four linked daemons makes blocks, a transaction in each, one after the other, handed in
-at each member in turn; the resident memory of a daemon after 20,000 blocks over after 1,000. The worst member counts.
+at each member in turn; the resident memory of a daemon after `--count` blocks, over that after
+the first tenth. The worst member counts.
 """
 
 import asyncio
@@ -11,16 +12,17 @@ from pathlib import Path
 from node.local.processes import ClusterError, ProcessCluster
 from tests.tools.bench.consensus import registration
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.progress import progress
 
 ORGS = ("member-1", "member-2", "member-3", "member-4")
 TURN_BLOCKS = 50
 """So many blocks are handed in at one member, then at the next."""
-BLOCKS_BEFORE = 1_000
-BLOCKS = 20_000
+BLOCKS = 6_000
 
 
-async def measure_memory(root: Path, *, before: int = BLOCKS_BEFORE, blocks: int = BLOCKS) -> list[Metric]:
+async def measure_memory(root: Path, blocks: int) -> list[Metric]:
     """`memory_growth`. Raises `ClusterError`, `OperatorError`."""
+    before = blocks // 10
     cluster = ProcessCluster(root, ORGS)
     try:
         await asyncio.to_thread(cluster.found, "bench")
@@ -40,6 +42,8 @@ async def _advance(cluster: ProcessCluster, first: int, last: int) -> None:
     async with AsyncExitStack() as opened:
         clients = [await opened.enter_async_context(cluster.client(org)) for org in ORGS]
         for number in range(first, last):
+            if number % 500 == 0:
+                progress(f"block {number}")
             client = clients[number // TURN_BLOCKS % len(clients)]
             outcome = await client.submit("sharing", "register", registration(number))
             if not (outcome.final and outcome.accepted):

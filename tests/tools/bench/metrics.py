@@ -7,6 +7,7 @@ import math
 import os
 import platform
 import re
+import statistics
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -47,6 +48,13 @@ def ratio(name: str, over: float, under: float, raw: Mapping[str, float]) -> Met
     if not (math.isfinite(over) and math.isfinite(under) and over > 0 and under > 0):
         raise ValueError(f"{name} would be {over} over {under}")
     return Metric(name, over / under, raw)
+
+
+def median_of(runs: Sequence[Metric]) -> Metric:
+    """The median of a metric's runs, and that of each raw number."""
+    names = dict.fromkeys(name for run in runs for name in run.raw)
+    raw = {name: statistics.median(run.raw[name] for run in runs if name in run.raw) for name in names}
+    return Metric(runs[0].name, statistics.median(run.value for run in runs), raw)
 
 
 def reset_peak(process: psutil.Process) -> int:

@@ -1,24 +1,29 @@
 """Links daemons on this machine as organisations are linked: with delay, loss, a limited rate, cuts and firewalls.
 
 Each member has a network namespace with one interface. Its packets pass `wirefilter`, which delays and drops them, on
-their way to a bridge that all members share; the kernel's token bucket filter limits the rate.
+their way to a bridge that all members share; the kernel's token bucket filter limits the rate. Links that begin without
+delay and loss go straight to that bridge, and cannot get them later.
 """
 
 import os
+import re
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
 from typing import Self
+
+import psutil
 
 from node.local.processes import ClusterError, ended_well
 
 PROGRAMS = {
     "ip": "iproute2",
     "tc": "iproute2",
+    "ss": "iproute2",
     "nft": "nftables",
     "vde_switch": "vde-switch",
     "wirefilter": "vde-wirefilter",
@@ -56,6 +61,7 @@ class Namespaces:
         self._folder = folder
         self._shape = shape
         self._core = f"lepton-{os.getpid()}"
+        self._has_wires = bool(shape.delay_ms or shape.loss_percent)
         self._hubs: list[subprocess.Popen[bytes]] = []
         self._wires: list[subprocess.Popen[bytes]] = []
 
@@ -91,14 +97,23 @@ class Namespaces:
 
     def shape(self, shape: Shape) -> None:
         """Change what lies between the members, also while daemons run."""
+        assert self._has_wires or not (shape.delay_ms or shape.loss_percent), "these links have no delay lines"
         self._shape = shape
         ended_well(self._wires)
-        self._wires = [self._wire(number) for number in range(1, len(self._members) + 1)]
+        self._wires = [self._wire(number) for number in range(1, len(self._members) + 1) if self._has_wires]
         limit = ["tbf", "rate", f"{shape.rate_mbit:g}mbit", "burst", "16k", "latency", "60ms"]
         queue = limit if shape.rate_mbit else ["pfifo"]
         for number, member in enumerate(self._members, 1):
             _run(*self.enter(member), "tc", "qdisc", "replace", "dev", "eth0", "root", *queue)
             self._in_core("tc", "qdisc", "replace", "dev", f"cable{number}", "root", *queue)
+
+    def tcp_bytes(self, member: str) -> int:
+        """How many bytes of the member's open TCP connections its peers have acknowledged."""
+        return sum(map(int, re.findall(r"bytes_acked:(\d+)", _run(*self.enter(member), "ss", "-tinH"))))
+
+    def ethernet_bytes(self, member: str) -> int:
+        """How many bytes the member's interface has sent."""
+        return int(_run(*self.enter(member), "cat", "/sys/class/net/eth0/statistics/tx_bytes"))
 
     def cut(self, member: str) -> None:
         """Pull the member's cable."""
@@ -116,15 +131,18 @@ class Namespaces:
         name = f"{self._core}-{number}"
         _run("ip", "netns", "add", name)
         self._in_core("ip", "link", "add", f"cable{number}", "type", "veth", "peer", "name", "eth0", "netns", name)
+        _run(*self.enter(member), "ip", "link", "set", "lo", "up")
+        _run(*self.enter(member), "ip", "address", "add", f"{self.address(member)}/24", "dev", "eth0")
+        _run(*self.enter(member), "ip", "link", "set", "eth0", "up")
+        if not self._has_wires:
+            self._in_core("ip", "link", "set", f"cable{number}", "master", "bridge", "up")
+            return
         self._in_core("ip", "link", "add", f"own{number}", "type", "bridge")
         self._in_core("ip", "link", "set", f"cable{number}", "master", f"own{number}", "up")
         self._in_core("ip", "link", "set", f"own{number}", "up")
         for tap, bridge in ((f"near{number}", f"own{number}"), (f"far{number}", "bridge")):
             self._in_core("ip", "tuntap", "add", tap, "mode", "tap")
             self._in_core("ip", "link", "set", tap, "master", bridge, "up")
-        _run(*self.enter(member), "ip", "link", "set", "lo", "up")
-        _run(*self.enter(member), "ip", "address", "add", f"{self.address(member)}/24", "dev", "eth0")
-        _run(*self.enter(member), "ip", "link", "set", "eth0", "up")
         hub = ["vde_switch", "--hub", "--tap", f"near{number}", "--sock", str(self._folder / f"hub{number}")]
         self._hubs.append(self._start(hub))
         _wait_for(self._folder / f"hub{number}" / "ctl")
@@ -166,6 +184,18 @@ def why_unavailable() -> str | None:
     if missing:
         return f"this needs more programs: apt-get install {' '.join(missing)}"
     return "only root makes network namespaces: run this with sudo" if os.geteuid() else None
+
+
+def existing() -> set[str]:
+    """The names of the namespaces that any process has created with this module."""
+    return {path.name for path in Path("/run/netns").glob("lepton-*") if re.fullmatch(r"lepton(-\d+)+", path.name)}
+
+
+def remove_abandoned(names: Iterable[str]) -> None:
+    """Delete those of these namespaces whose creator has exited."""
+    for name in names:
+        if not psutil.pid_exists(int(name.split("-")[1])):
+            _code("ip", "netns", "delete", name)
 
 
 def _run(*arguments: str, said: str = "") -> str:

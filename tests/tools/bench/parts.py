@@ -5,27 +5,37 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.local.plan import read_scenario
+from node.local.plan import read_scenario, scenario_names
 from node.programs.sandbox import why_not
-from tests.tools.bench.averaging import AVERAGING_METRICS, SCALING_METRICS, measure_averaging, measure_scaling
+from tests.tools import previous_release
+from tests.tools.bench import compute
+from tests.tools.bench.averaging import (
+    AVERAGING_METRICS,
+    PEAK_KINDS,
+    PEAK_ROUNDS,
+    SCALING_MEMBERS,
+    measure_averaging,
+    measure_peak,
+    measure_scaling,
+)
 from tests.tools.bench.busy import measure_busy
 from tests.tools.bench.catchup import measure_catch_up
-from tests.tools.bench.compute import measure_compute, measure_plans
 from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.growth import COUNT, measure_growth
-from tests.tools.bench.memory import measure_memory
+from tests.tools.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
+from tests.tools.bench.memory import BLOCKS, measure_memory
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.namespaces import why_unavailable
 from tests.tools.bench.peers import PEERS_METRICS, measure_peers
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
-from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_privacy
+from tests.tools.bench.privacy import ENCODING_METRICS, METRICS, measure_attacks, measure_privacy
 from tests.tools.bench.privacy_units import UNIT_METRICS, measure_units
-from tests.tools.bench.private_statistics import measure_private, private_metrics
+from tests.tools.bench.private_statistics import STUDIES, measure_private, private_metrics
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
-from tests.tools.bench.scenarios import measure_scenarios
+from tests.tools.bench.scenarios import SEEDS, measure_scenario
 from tests.tools.bench.sharing import measure_sharing
 from tests.tools.bench.simulation import measure_simulation
 from tests.tools.bench.sources import measure_sources
@@ -36,7 +46,7 @@ from tests.tools.bench.table_commands import TABLE_COMMANDS, measure_commands, m
 from tests.tools.bench.tables import LARGE_MB, SMALL_MB, measure_tables
 from tests.tools.bench.traffic import measure_traffic
 from tests.tools.bench.training import measure_round_and_epoch, measure_training, mlp_scenario
-from tests.tools.bench.trees import TABLE, measure_job, measure_speed, measure_tree_memory
+from tests.tools.bench.trees import FAR_JOB_TREES, JOB_TREES, measure_job, measure_speed, measure_tree_memory
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
 from tests.tools.postgres import NOT_INSTALLED, programs
@@ -48,9 +58,9 @@ class Place:
 
     root: Path
     """A folder for the part alone, empty."""
-    count: int = COUNT
-    """How many training rounds, tasks or transfers the parts `memory-...` run."""
-    table: str = TABLE
+    count: int
+    """How many rounds, trees, tasks or the like the part runs."""
+    table: str
     """The rows of the tree jobs: a built-in scenario, or FOLDER:LABEL."""
 
 
@@ -60,17 +70,21 @@ class Benchmark:
 
     metrics: tuple[str, ...]
     measure: Callable[[Place], Awaitable[list[Metric]]]
-    seconds_max: float = 240
+    count: int = 0
+    """The default of `--count`, if the part has a length."""
     on_request: bool = False
-    """Takes so long that it runs only when it is named."""
+    """Runs only when it is named."""
     needs_sandbox: bool = False
     needs_namespaces: bool = False
     needs_postgresql: bool = False
+    needs_release: bool = False
 
     def why_skipped(self) -> str | None:
         """Why this machine cannot measure the part; None if it can."""
         if self.needs_postgresql and programs() is None:
             return NOT_INSTALLED
+        if self.needs_release and (reason := previous_release.why_unavailable()):
+            return reason
         if self.needs_namespaces:
             return why_unavailable()
         reason = why_not() if self.needs_sandbox else None
@@ -79,7 +93,7 @@ class Benchmark:
 
 def part_names() -> tuple[str, ...]:
     """What may be asked for: a part, or the first words of several."""
-    names = (name for part in PARTS for name in (part.partition("-")[0], part.rpartition("-")[0] or part, part))
+    names = (name for part in PARTS for name in (part.partition("-")[0], part))
     return tuple(dict.fromkeys(names))
 
 
@@ -94,7 +108,7 @@ def _growth(workload: str) -> Benchmark:
     return Benchmark(
         (f"memory_growth_{workload}",),
         lambda place: measure_growth(place.root, workload, place.count),
-        seconds_max=3_600,
+        COUNT,
         on_request=True,
     )
 
@@ -103,46 +117,75 @@ def _privacy(scenario: str, metrics: tuple[str, ...] = METRICS) -> Benchmark:
     return Benchmark(
         tuple(f"{scenario}_{metric}" for metric in metrics),
         lambda place: measure_privacy(place.root, scenario, metrics),
-        seconds_max=900,
         on_request=True,
+    )
+
+
+def _attacks(scenario: str) -> Benchmark:
+    return Benchmark(
+        (f"{scenario}_trimmed_worst_auc",), lambda place: measure_attacks(place.root, scenario), on_request=True
     )
 
 
 def _private_statistics(rows: int) -> Benchmark:
     return Benchmark(
-        private_metrics(rows), lambda place: asyncio.to_thread(measure_private, rows), 1_800, on_request=True
+        private_metrics(rows),
+        lambda place: asyncio.to_thread(measure_private, rows, place.count),
+        STUDIES,
+        on_request=True,
     )
 
 
 def _priority(priority: str) -> Benchmark:
+    return Benchmark(priority_metrics(priority), lambda place: measure_priority(place.root, priority), on_request=True)
+
+
+def _scenario(name: str) -> Benchmark:
     return Benchmark(
-        priority_metrics(priority), lambda place: measure_priority(place.root, priority), 600, on_request=True
+        (f"{name}_together_over_pooled",),
+        lambda place: measure_scenario(place.root, name, place.count),
+        SEEDS,
+        on_request=True,
+    )
+
+
+def _peak(kind: str) -> Benchmark:
+    return Benchmark(
+        (f"{kind}_peak_above_previous_mb",),
+        lambda place: measure_peak(place.root, kind, place.count),
+        PEAK_ROUNDS,
+        on_request=True,
+        needs_release=True,
+    )
+
+
+def _scaling(members: int, kind: str) -> Benchmark:
+    return Benchmark(
+        (f"{kind}_{members}_members_s",), lambda place: measure_scaling(place.root, kind, members), on_request=True
     )
 
 
 PARTS: Mapping[str, Benchmark] = {
     "daemon": Benchmark(("daemon_idle_mb",), lambda place: measure_daemon(place.root)),
     "startup": Benchmark(tuple(COMMANDS), lambda place: measure_startup(place.root)),
-    "simulate": Benchmark(
-        ("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root), seconds_max=900
-    ),
+    "simulate": Benchmark(("simulate_over_loop",), lambda place: asyncio.to_thread(measure_simulation, place.root)),
     "consensus": Benchmark(
         ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         lambda place: measure_consensus(place.root),
     ),
     "consensus-training": Benchmark(
         ("latency_p99_training_over_idle",),
-        lambda place: measure_busy(place.root),
-        seconds_max=600,
+        lambda place: measure_busy(place.root, has_long_rounds=False),
     ),
-    "consensus-traffic": Benchmark(
-        ("messages_over_ideal", "bytes_over_ideal"), lambda place: measure_traffic(), seconds_max=600
+    "consensus-long-rounds": Benchmark(
+        ("long_rounds_over_idle",), lambda place: measure_busy(place.root, has_long_rounds=True)
     ),
-    "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root), seconds_max=600),
+    "consensus-traffic": Benchmark(("messages_over_ideal", "bytes_over_ideal"), lambda place: measure_traffic()),
+    "consensus-state": Benchmark(("block_cost_1m_over_1k",), lambda place: measure_state(place.root)),
     "consensus-syncs": Benchmark(("syncs_per_block",), lambda place: measure_syncs(place.root)),
     **{f"priority-{priority}": _priority(priority) for priority in PRIORITIES},
     "memory": Benchmark(
-        ("memory_growth",), lambda place: measure_memory(place.root), seconds_max=7_200, on_request=True
+        ("memory_growth",), lambda place: measure_memory(place.root, place.count), BLOCKS, on_request=True
     ),
     "memory-rounds": _growth("rounds"),
     "memory-tasks": _growth("tasks"),
@@ -160,86 +203,94 @@ PARTS: Mapping[str, Benchmark] = {
     "training-mlp": Benchmark(
         ("mlp_round_over_training",),
         lambda place: measure_training(place.root, "mlp_round_over_training", mlp_scenario(), 5),
-        seconds_max=600,
         needs_sandbox=True,
     ),
     "training-ddp": Benchmark(("ddp_over_torchrun",), lambda place: measure_ddp(place.root)),
     "training-dask": Benchmark(("dask_round_over_local",), lambda place: measure_dask(place.root)),
     "statistics-rounds": Benchmark(("glm_round_over_training_round",), lambda place: measure_rounds(place.root)),
     "statistics-large": Benchmark(
-        ("glm_over_statsmodels", "glm_memory_over_design"), lambda place: measure_large(place.root), seconds_max=900
+        ("glm_over_statsmodels", "glm_memory_over_design"), lambda place: measure_large(place.root)
     ),
     "trees-speed": Benchmark(
-        ("histograms_over_xgboost",), lambda place: asyncio.to_thread(measure_speed, place.root), 900, on_request=True
+        ("histograms_over_xgboost",), lambda place: asyncio.to_thread(measure_speed, place.root), on_request=True
     ),
     "trees-memory": Benchmark(
-        ("tree_memory_over_table",), lambda place: measure_tree_memory(place.root), 900, on_request=True
+        ("tree_memory_over_table",), lambda place: measure_tree_memory(place.root), on_request=True
     ),
     "trees-job": Benchmark(
-        ("tree_job_s",), lambda place: measure_job(place.root, place.table, is_far=False), 900, on_request=True
+        ("tree_job_over_previous", "tree_blocks_per_sum"),
+        lambda place: measure_job(place.root, place.table, place.count, is_far=False),
+        JOB_TREES,
+        on_request=True,
+        needs_release=True,
     ),
     "trees-wan": Benchmark(
-        ("tree_job_at_100_ms_s",),
-        lambda place: measure_job(place.root, place.table, is_far=True),
-        seconds_max=1_800,
+        ("tree_job_over_previous_at_100_ms",),
+        lambda place: measure_job(place.root, place.table, place.count, is_far=True),
+        FAR_JOB_TREES,
         on_request=True,
         needs_namespaces=True,
+        needs_release=True,
     ),
-    "scenarios": Benchmark(
-        ("together_over_pooled",), lambda place: measure_scenarios(place.root), seconds_max=7_200, on_request=True
-    ),
+    **{f"scenarios-{name}": _scenario(name) for name in scenario_names()},
     **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
+    **{f"privacy-{scenario}-attacks": _attacks(scenario) for scenario in ("heart", "credit", "drives")},
     # The only table whose model is large enough for 8-bit leaves.
     "privacy-flights": _privacy("flights", ENCODING_METRICS),
-    "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), 900, on_request=True),
+    "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), on_request=True),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         lambda place: measure_sharing(place.root),
-        seconds_max=300,
     ),
-    "compute-daemons": Benchmark(
-        ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
-        lambda place: measure_compute(place.root),
-        seconds_max=600,
-    ),
+    "compute-work": Benchmark(("wall_over_work",), lambda place: compute.measure_work(place.root)),
+    "compute-empty": Benchmark(("empty_items_over_dask",), lambda place: compute.measure_empty(place.root)),
+    "compute-killed": Benchmark(("killed_over_share",), lambda place: compute.measure_killed(place.root)),
     "compute-plans": Benchmark(
-        ("plan_over_bound", "jain_index"), lambda place: measure_plans(), seconds_max=3_600, on_request=True
+        ("plan_over_bound",),
+        lambda place: asyncio.to_thread(compute.measure_plan, place.count),
+        compute.SIMULATED_ITEMS,
+        on_request=True,
+    ),
+    "compute-fairness": Benchmark(
+        ("jain_index",),
+        lambda place: asyncio.to_thread(compute.measure_fairness, place.count),
+        compute.SIMULATED_MINUTES,
+        on_request=True,
     ),
     "web": Benchmark(
         ("page_kb", "page_over_bare", "viewers_block_p99_over_alone"),
         lambda place: measure_web(place.root),
-        seconds_max=400,
     ),
-    "averaging": Benchmark(AVERAGING_METRICS, lambda place: measure_averaging(place.root), seconds_max=900),
-    "peers": Benchmark(PEERS_METRICS, lambda place: measure_peers(place.root), seconds_max=900, on_request=True),
-    "scaling": Benchmark(
-        SCALING_METRICS, lambda place: measure_scaling(place.root), seconds_max=1_800, on_request=True
+    "averaging": Benchmark(AVERAGING_METRICS, lambda place: measure_averaging(place.root)),
+    "peers": Benchmark(PEERS_METRICS, lambda place: measure_peers(place.root), on_request=True),
+    "link": Benchmark(
+        LINK_METRICS,
+        lambda place: measure_link(place.root, place.count),
+        LINK_ROUNDS,
+        on_request=True,
+        needs_namespaces=True,
     ),
+    **{f"peak-{kind.replace('_', '-')}": _peak(kind) for kind in PEAK_KINDS},
+    **{f"scaling-{count}-{kind}": _scaling(count, kind) for count in SCALING_MEMBERS for kind in ("plain", "secure")},
     "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
-    "tables-commands": Benchmark(tuple(TABLE_COMMANDS), lambda place: measure_commands(place.root), seconds_max=600),
+    "tables-commands": Benchmark(tuple(TABLE_COMMANDS), lambda place: measure_commands(place.root)),
     "gigabyte": Benchmark(
         ("table_speed_over_pyarrow", "table_mb"),
         lambda place: measure_tables(place.root, LARGE_MB),
-        seconds_max=900,
         on_request=True,
     ),
     "sources": Benchmark(
         ("snapshot_over_copy", "snapshot_memory_growth"),
         lambda place: measure_sources(place.root),
-        seconds_max=900,
         on_request=True,
         needs_postgresql=True,
     ),
-    "jobcheck": Benchmark(
-        ("job_check_mb",), lambda place: measure_job_check(place.root), seconds_max=900, on_request=True
-    ),
+    "jobcheck": Benchmark(("job_check_mb",), lambda place: measure_job_check(place.root), on_request=True),
     "private-statistics-1000": _private_statistics(1_000),
     "private-statistics-50000": _private_statistics(50_000),
     "wan-delays": Benchmark(("round_delays",), lambda place: measure_delays(place.root), on_request=True),
-    "wan-model": Benchmark(
-        ("big_model_over_minimum",), lambda place: measure_big_model(place.root), seconds_max=600, on_request=True
-    ),
+    "wan-model": Benchmark(("big_model_over_minimum",), lambda place: measure_big_model(place.root), on_request=True),
     "wan-outbound": Benchmark(
         ("outbound_round_over_direct",), lambda place: measure_outbound(place.root), on_request=True
     ),

@@ -24,10 +24,12 @@ import psutil
 
 from node.local.processes import ClusterError
 from tests.tools import reference_packages
-from tests.tools.bench.averaging import MEMBERS, ROUNDS, VALUES, measure_job, org_name
+from tests.tools.bench.averaging import MEMBERS, ROUNDS, VALUES, measure_job, org_name, places
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.exchange import change_of
 from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
+from tests.tools.bench.namespaces import Namespaces
+from tests.tools.bench.progress import progress
 
 PEERS_METRICS = ("averaging_over_hivemind", "secure_over_hivemind")
 MEMBER_MODULE = "tests.tools.bench.hivemind_member"
@@ -41,7 +43,7 @@ Members = Sequence[Sequence[psutil.Process]]
 
 async def measure_peers(root: Path, *, values: int = VALUES) -> list[Metric]:
     """The ratios in `PEERS_METRICS`. Raises `ClusterError`."""
-    peer = await measure_hivemind(root, values)
+    peer = await measure_hivemind(root, values, ROUNDS)
     metrics = []
     for name, kind in zip(PEERS_METRICS, ("plain", "secure"), strict=True):
         job = await measure_job(root, kind, MEMBERS, values, ROUNDS)
@@ -49,13 +51,15 @@ async def measure_peers(root: Path, *, values: int = VALUES) -> list[Metric]:
     return metrics
 
 
-async def measure_hivemind(root: Path, values: int) -> dict[str, float]:
+async def measure_hivemind(root: Path, values: int, count: int, links: Namespaces | None = None) -> dict[str, float]:
     """Time hivemind's rounds. CPU time is per member and round. Raises `ClusterError`."""
+    progress("hivemind")
     environment = {"PYTHONPATH": str(await asyncio.to_thread(reference_packages.installed, "hivemind"))}
     changes = root / "changes.npy"
     np.save(changes, [change_of(org_name(index)) for index in range(MEMBERS)])
-    arguments = [(str(index), str(values), str(changes)) for index in range(MEMBERS)]
-    async with Crew(MEMBER_MODULE, arguments, root / "hivemind.log", environment) as crew:
+    hosts, prefixes = places([org_name(index) for index in range(MEMBERS)], links)
+    arguments = [(str(index), str(values), str(changes), host) for index, host in enumerate(hosts)]
+    async with Crew(MEMBER_MODULE, arguments, root / "hivemind.log", environment, prefixes=prefixes) as crew:
         addresses: list[str] = []
         for index in range(MEMBERS):
             crew.tell({"join": addresses}, index)
@@ -63,7 +67,7 @@ async def measure_hivemind(root: Path, values: int) -> dict[str, float]:
         # The worker itself only stands in for training. The model is in shared memory, and counts in the averager.
         members = [psutil.Process(pid).children(recursive=True) for pid in crew.pids]
         idle = [sum(reset_peak(process) - _code_bytes(process) for process in processes) for processes in members]
-        rounds, wrong = await _correct_rounds(crew, members)
+        rounds, wrong = await _correct_rounds(crew, members, count)
         peaks = [sum(peak_bytes(process) - _code_bytes(process) for process in processes) for processes in members]
     seconds, cpu_s = zip(*rounds, strict=True)
     return {
@@ -76,12 +80,13 @@ async def measure_hivemind(root: Path, values: int) -> dict[str, float]:
     }
 
 
-async def _correct_rounds(crew: Crew, members: Members) -> tuple[list[tuple[float, float]], int]:
-    """The times of `ROUNDS` rounds with the right average, and the number of other rounds."""
+async def _correct_rounds(crew: Crew, members: Members, count: int) -> tuple[list[tuple[float, float]], int]:
+    """The times of `count` rounds with the right average, and the number of other rounds."""
     rounds, wrong = [], 0
-    while len(rounds) < ROUNDS:
+    while len(rounds) < count:
         number = len(rounds) + 1
         times = await _round(crew, number, members)
+        progress(f"round {number} of {count}: {times[0]:.1f} s")
         errors = await _ask(crew, "check", number)
         if all(error <= ERROR_MAX for error in errors):
             rounds.append(times)

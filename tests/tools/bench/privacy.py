@@ -1,4 +1,4 @@
-"""Part `privacy`: the accuracy cost of robust aggregation, differential privacy, secure aggregation and 8 bits.
+"""Parts `privacy-...`: the accuracy cost of robust aggregation, differential privacy, secure aggregation and 8 bits.
 
 Every metric is an AUC on the members' combined test rows, averaged over three seeds. A seed chooses the test rows, the
 initial model and which members attack. The privacy noise is never seeded, so that metric varies between runs.
@@ -12,20 +12,21 @@ from statistics import mean
 from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.protections import Protections, protect
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.progress import progress
 from tests.tools.poisoning import ATTACKS
 
 SEEDS = range(3)
 EPSILON = 4
 ATTACKERS = ((1, 4), (2, 7))
 """Pairs of (malicious members, all members)."""
-METRICS = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
-ENCODING_METRICS = METRICS[2:]
+METRICS = ("private_auc", "secure_auc_difference", "eight_bit_auc_difference")
+ENCODING_METRICS = METRICS[1:]
 
 
 async def measure_privacy(root: Path, name: str, metrics: tuple[str, ...] = METRICS) -> list[Metric]:
     """Measure `METRICS` or only `ENCODING_METRICS` on a built-in scenario."""
     trials = _Trials(root, name)
-    results = [] if metrics == ENCODING_METRICS else [await _robustness(trials), await _noise(trials)]
+    results = [] if metrics == ENCODING_METRICS else [await _noise(trials)]
     plain = mean(await trials.aucs({}))
     secure, narrow = mean(await trials.aucs({"secure": True})), mean(await trials.aucs({"bits": 8}))
     results += [
@@ -36,8 +37,9 @@ async def measure_privacy(root: Path, name: str, metrics: tuple[str, ...] = METR
     return [Metric(f"{name}_{metric}", *result) for metric, result in zip(metrics, results, strict=True)]
 
 
-async def _robustness(trials: "_Trials") -> tuple[float, dict[str, float]]:
-    trimmed = {"rule": "trimmed_mean"}
+async def measure_attacks(root: Path, name: str) -> list[Metric]:
+    """The trimmed mean's AUC under the worst attack, on a built-in scenario."""
+    trials, trimmed = _Trials(root, name), {"rule": "trimmed_mean"}
     attacked = {
         f"{attack}_{malicious}_of_{members}_auc": mean(await trials.aucs(trimmed, members, ATTACKS[attack], malicious))
         for malicious, members in ATTACKERS
@@ -47,7 +49,7 @@ async def _robustness(trials: "_Trials") -> tuple[float, dict[str, float]]:
         "no_attack_auc": mean(await trials.aucs(trimmed)),
         "fedavg_attacked_auc": mean(await trials.aucs({}, 4, ATTACKS["inner_product"], 1)),
     }
-    return min(attacked.values()), attacked | references
+    return [Metric(f"{name}_trimmed_worst_auc", min(attacked.values()), attacked | references)]
 
 
 async def _noise(trials: "_Trials") -> tuple[float, dict[str, float]]:
@@ -72,6 +74,7 @@ class _Trials:
         scenario = replace(self._scenario, settings={"aggregation": {"secure": False, **aggregation}})
         scenario = protect(scenario, Protections(epsilon=epsilon))
         names = member_names(scenario, members)
+        progress(f"{len(names)} members, {malicious} malicious, epsilon {epsilon}, aggregation {aggregation}")
         aucs = []
         for seed in SEEDS:
             if (key := f"{len(names)}-{seed}") not in self._shares:

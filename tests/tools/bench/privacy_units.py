@@ -14,6 +14,7 @@ import numpy as np
 
 from node.local.plan import member_names, partition_rows, read_scenario
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.progress import progress
 
 SEEDS = range(5)
 MEMBERS = 4
@@ -42,6 +43,7 @@ async def measure_units(root: Path) -> list[Metric]:
     """Measure `UNIT_METRICS`. Each has the AUC without privacy for reference."""
     metrics = []
     for persons in PERSONS:
+        progress(f"{persons} persons per member")
         runs = [await asyncio.to_thread(_aucs, root / f"{persons}-{seed}", persons, seed) for seed in SEEDS]
         for unit in UNITS:
             raw = {f"seed_{seed}_auc": run[unit] for seed, run in zip(SEEDS, runs, strict=True)}

@@ -27,8 +27,9 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
 from node.base.machine import usable_cores
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.progress import progress
 
-STUDIES: Final = 500
+STUDIES: Final = 125
 SITES: Final = ("a", "b", "c", "d")
 SHARES: Final = {"count": 0.01, "means": 0.37, "histogram": 0.02, "curves": 0.10, "logistic": 0.50}
 CUTS: Final = tuple(range(35, 80, 5))
@@ -84,7 +85,11 @@ def private_metrics(rows: int) -> tuple[str, str]:
 def measure_private(rows: int, studies: int = STUDIES) -> list[Metric]:
     """Simulate the studies on all cores."""
     with ProcessPoolExecutor(usable_cores(), get_context("spawn")) as pool:
-        outcomes = [each for study in pool.map(partial(run_study, rows), range(studies)) for each in study]
+        outcomes = []
+        for done, study in enumerate(pool.map(partial(run_study, rows), range(studies)), 1):
+            outcomes += study
+            if done % 25 == 0:
+                progress(f"study {done} of {studies}")
     return summarize(rows, outcomes)
 
 

@@ -1,8 +1,8 @@
-"""Part `scenarios`: the shared model beside one model of all rows in one place, over every scenario and several seeds.
+"""Parts `scenarios-...`: the shared model of a scenario beside one model of all rows in one place.
 
-`together_over_pooled`: for each scenario the mean, over its seeds, of the AUC that `lepton spawn` prints for the model
-that was trained together, over that of the pooled one; the lowest of all scenarios counts. The raw numbers include
-scikit-learn's gradient boosting on the same rows: at the largest member alone, and centralized.
+`..._together_over_pooled`: the mean, over `--count` seeds, of the AUC that `lepton spawn` prints for the model that was
+trained together, over that of the pooled one. The raw numbers include scikit-learn's gradient boosting on the same
+rows: at the largest member alone, and centralized.
 """
 
 import asyncio
@@ -12,28 +12,24 @@ import sys
 from pathlib import Path
 
 from node.learning.spec.job import JobSpec
-from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
+from node.local.plan import member_names, partition_rows, read_scenario
 from node.local.processes import ClusterError
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.progress import progress
 
-SEEDS = 3
-
-
-async def measure_scenarios(root: Path) -> list[Metric]:
-    """`together_over_pooled`. Raises `ClusterError`."""
-    raw: dict[str, float] = {}
-    found = []
-    for name in scenario_names():
-        runs = [await _spawned(root, name, seed) for seed in range(SEEDS)]
-        federated, centralized = (statistics.mean(run[at] for run in runs) for at in (0, 1))
-        raw |= {f"{name}_together": federated, f"{name}_pooled": centralized}
-        raw |= await asyncio.to_thread(boosting_baselines, root, name)
-        found.append((federated, centralized))
-    federated, centralized = min(found, key=lambda pair: pair[0] / pair[1])
-    return [ratio("together_over_pooled", federated, centralized, raw)]
+SEEDS = 1
 
 
-def boosting_baselines(root: Path, name: str) -> dict[str, float]:
+async def measure_scenario(root: Path, name: str, seeds: int) -> list[Metric]:
+    """`{name}_together_over_pooled`. Raises `ClusterError`."""
+    runs = [await _spawned(root, name, seed) for seed in range(seeds)]
+    federated, centralized = (statistics.mean(run[at] for run in runs) for at in (0, 1))
+    raw = {f"{name}_together": federated, f"{name}_pooled": centralized}
+    raw |= await asyncio.to_thread(boosting_baselines, root, name, seeds)
+    return [ratio(f"{name}_together_over_pooled", federated, centralized, raw)]
+
+
+def boosting_baselines(root: Path, name: str, seeds: int) -> dict[str, float]:
     """The mean AUC of boosting on the rows of `lepton spawn --seed`. Empty if the scenario's data is not tabular."""
     # Imported here, so that the other parts run without torch in memory.
     from node.learning.data.table import read_table
@@ -44,7 +40,7 @@ def boosting_baselines(root: Path, name: str) -> dict[str, float]:
     if recipe.uses_load_data:
         return {}
     local_only, centralized = [], []
-    for seed in range(SEEDS):
+    for seed in range(seeds):
         shares = partition_rows(scenario, member_names(scenario, None), root / f"{name}-{seed}-boosting", seed)
         train, test = [share.train for share in shares], [share.held_out for share in shares]
         local_only.append(boosting_score(recipe, [max(train, key=lambda path: read_table(path).num_rows)], test, seed))
@@ -56,6 +52,7 @@ def boosting_baselines(root: Path, name: str) -> dict[str, float]:
 
 
 async def _spawned(root: Path, scenario: str, seed: int) -> tuple[float, float]:
+    progress(f"lepton spawn, seed {seed}")
     out, log = root / f"{scenario}-{seed}.json", root / f"{scenario}-{seed}.log"
     args = ["--scenario", scenario, "--seed", str(seed), "--json", str(out), "--dir", str(root / f"{scenario}-{seed}")]
     with log.open("wb") as said:

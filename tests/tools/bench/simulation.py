@@ -15,12 +15,13 @@ from pathlib import Path
 import numpy as np
 
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.progress import progress
 
 SITES = 20
 ROWS = 600
 """Per site, of which 100 are for validation. With its 28 x 28 images, that is a fifth of MNIST."""
 ROUNDS = 10
-TURNS = 3
+TURNS = 1
 _COMMON = """\
 import sys
 
@@ -90,6 +91,7 @@ def measure_simulation(root: Path, turns: int = TURNS) -> list[Metric]:
     environment["PYTHONPYCACHEPREFIX"] = str(root / "bytecode")
 
     def both(rounds: int, sites: Sequence[str]) -> list[float]:
+        progress(f"{len(sites)} sites")
         simulate = ["-m", "node.cli", "simulate", "train.py", f"--rounds={rounds}", *(f"--data={one}" for one in sites)]
         return [_cpu_s(words, root, environment) for words in (simulate, ["loop.py", str(rounds), *sites])]
 

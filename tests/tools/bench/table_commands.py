@@ -16,6 +16,7 @@ import pyarrow as pa
 from pyarrow import csv
 
 from tests.tools.bench.metrics import BYTES_PER_MB, Metric, ratio
+from tests.tools.bench.progress import progress
 
 TABLE_COMMANDS = {
     "job_new_over_pyarrow": ("job", "new", "rows.csv", "--label", "label", "--out", "job.toml"),
@@ -23,7 +24,7 @@ TABLE_COMMANDS = {
     "job_check_over_pyarrow": ("job", "check", "job.toml", "--data", "rows.csv", "--rounds", "1"),
 }
 _READ = "from pyarrow import csv; from time import process_time as t; s = t(); csv.read_csv('rows.csv'); print(t() - s)"
-_TURNS = 3
+_TURNS = 2
 _BLOCK_ROWS = 100_000
 _CATEGORIES = (9, 16, 7, 15, 6, 5, 2, 42)
 """The number of categories in each text column, as in the Adult census table."""
@@ -35,7 +36,7 @@ class _Usage(NamedTuple):
 
 
 async def measure_commands(root: Path) -> list[Metric]:
-    """Each of `TABLE_COMMANDS` on a million rows and 30 columns. The least CPU time of three turns counts."""
+    """Each of `TABLE_COMMANDS` on a million rows and 30 columns. The least CPU time of two turns counts."""
     await asyncio.to_thread(_write_rows, root / "rows.csv", 1_000_000, measurements=14, counts=6, has_ids=True)
     turns, reads_s = [], []
     for _ in range(_TURNS):
@@ -75,6 +76,7 @@ def _write_rows(
 
 
 def _run(root: Path, name: str) -> _Usage:
+    progress(f"lepton {' '.join(TABLE_COMMANDS[name][:2])}")
     if "--out" in TABLE_COMMANDS[name]:
         (root / TABLE_COMMANDS[name][-1]).unlink(missing_ok=True)
     command = [sys.executable, "-m", "node.cli", "--dir", "member", *TABLE_COMMANDS[name]]

@@ -32,6 +32,7 @@ from tests.tools.bench import drill
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.epoch import measure_epoch
 from tests.tools.bench.metrics import Metric, ratio
+from tests.tools.bench.progress import progress
 
 ROUNDS = 15
 MLP = """
@@ -103,6 +104,7 @@ def round_seconds(records: list[TrainingRound]) -> list[float]:
 
 async def train_federated(cluster: ProcessCluster, file: Path, shares: list[Share], rounds: int) -> Digest:
     """Train a job to its end, and return its id. Raises `ClusterError`, `OperatorError`."""
+    progress(f"a job of {rounds} rounds")
     job = await propose_and_approve(cluster, file, shares, rounds, Screen(Console(quiet=True)))
     async with cluster.client(shares[0].org) as client, asyncio.timeout(DONE_S_MAX):
         while (found := (await client.jobs(job))[0])["state"] in UNDER_WAY:  # noqa: ASYNC110
@@ -123,6 +125,7 @@ def read_records(folder: Path, job: Digest) -> list[TrainingRound]:
 
 async def train_baseline(root: Path, model: Path, shares: list[Share], count: int) -> list[float]:
     """Only the members' local trainings, begun together: seconds from "go" to the last one's end, for each."""
+    progress("the same training without Lepton")
     arguments = [(share.org, str(model), str(share.train)) for share in shares]
     seconds = []
     async with Crew(drill.MODULE, arguments, root / "drill.log") as crew:

@@ -9,28 +9,28 @@ The two take turns, so that other load on the machine affects both, and each tim
 the final model, over one byte per cell. Five of the columns are open categorical ones, and a fifth of the rows is held
 out.
 
-`tree_job_s`: seconds from the last approval of an unedited draft to the finished job, with one daemon per member and
-secure aggregation. `--table` selects the rows. `tree_job_at_100_ms_s` is the same at 100 ms round-trip time.
+`tree_job_over_previous`: the time per sum of a drafted job, over that of the previous release, which runs first. Four
+daemons use secure aggregation, and the clock runs from the end of round 0 to the finished job. `--table` selects the
+rows, and `--count` limits the number of trees. `tree_job_over_previous_at_100_ms` is the same at that round-trip time.
+
+`tree_blocks_per_sum`: the blocks from the last approval to the finished job, per sum, on loopback.
 """
 
 import asyncio
 import json
 import os
-import shutil
 import statistics
 import subprocess
 import sys
 import time
 import tomllib
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import numpy as np
 import psutil
 import pyarrow as pa
 from pyarrow import parquet
-from rich.console import Console
 
 from node.authoring.drafts.job import draft_from_rows
 from node.base.types import Digest, OrgId
@@ -45,16 +45,13 @@ from node.learning.trees.objectives import child_weight_of
 from node.learning.trees.site import Site
 from node.learning.trees.table import table_of
 from node.learning.worker.learner import ProcessLearner
-from node.local.plan import Share
-from node.local.processes import ClusterError, ProcessCluster
-from node.local.run import propose_and_approve
-from node.local.screen import Screen
-from tests.tools import reference_packages
-from tests.tools.bench.drafts import declare_codes, scenario_split, split_in
+from node.local.processes import ClusterError
+from tests.tools import ROOT, reference_packages
+from tests.tools.bench.averaging import MEMBERS, as_previous, previous_code
+from tests.tools.bench.crew import environment_for
+from tests.tools.bench.drafts import declare_codes, merged, scenario_split, split_in
 from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
-from tests.tools.bench.namespaces import Namespaces
-from tests.tools.bench.training import UNDER_WAY
-from tests.tools.bench.wan import FAR, FarApart
+from tests.tools.bench.progress import progress
 
 ROWS = 1_000_000
 NAMES = tuple(f"x{number}" for number in range(50))
@@ -63,7 +60,9 @@ TIMED_TREES = 11
 MEMORY_TREES = 8
 """Enough to fill the pipeline."""
 TABLE = "flights"
-POLL_S = 0.25
+JOB_TREES = 150
+FAR_JOB_TREES = 56
+"""The previous release needs over a second for each."""
 XGBOOST = """
 import json, sys, time
 import numpy, xgboost
@@ -127,41 +126,40 @@ async def measure_tree_memory(root: Path) -> list[Metric]:
     return [ratio("tree_memory_over_table", gain, ROWS * len(NAMES), raw)]
 
 
-async def measure_job(root: Path, table: str, *, is_far: bool) -> list[Metric]:
-    """`tree_job_s`, or `tree_job_at_100_ms_s`. Raises `ExplainedError`."""
+async def measure_job(root: Path, table: str, trees: int, *, is_far: bool) -> list[Metric]:
+    """`tree_job_over_previous` and `tree_blocks_per_sum`, or the first at 100 ms. Raises `ExplainedError`."""
     folder, _, label = table.partition(":")
-    split = split_in(Path(folder), label) if label else scenario_split(root, table)
+    split = merged(root, split_in(Path(folder), label) if label else scenario_split(root, table), MEMBERS)
     largest = max(split.members.values(), key=lambda path: path.stat().st_size)
     draft = draft_from_rows(largest, split.label, family=TREES)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
     (root / "job.json").write_text(json.dumps(job))
-    orgs = list(split.members)
-    with ExitStack() as stack:
-        if is_far:
-            links = stack.enter_context(Namespaces(orgs, root, FAR))
-            cluster = FarApart(root, links, [Share(org, path, None) for org, path in split.members.items()])
-            await asyncio.to_thread(cluster.found_apart)
-        else:
-            cluster = ProcessCluster(root, orgs)
-            await asyncio.to_thread(cluster.found, "bench")
-        stack.callback(cluster.stop)
-        await (cluster.link() if is_far else cluster.start())
-        shares = [
-            Share(org, Path(shutil.copyfile(path, cluster.folder(org) / path.name)), None)
-            for org, path in split.members.items()
-        ]
-        screen = Screen(Console(quiet=True))
-        proposed = await propose_and_approve(cluster, root / "job.json", shares, job["rounds"], screen)
-        since = time.monotonic()
-        async with cluster.client(orgs[0]) as client:
-            while (status := (await client.jobs(proposed))[0])["state"] in UNDER_WAY:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
-        seconds = time.monotonic() - since
-    if status["state"] != "done":
-        raise ClusterError(f"the job ended as {status['state']}: {status['reason']}")
-    raw = {"sums": status["training_round"], "sum_ms": 1000 * seconds / status["training_round"]}
-    return [Metric("tree_job_at_100_ms_s" if is_far else "tree_job_s", seconds, raw)]
+    members = (f"{org}={path}" for org, path in split.members.items())
+    arguments = (root / "job.json", str(trees), "far" if is_far else "loopback", *members)
+    before = await _time_job(await previous_code(root), root / "previous", arguments)
+    now = await _time_job(ROOT, root / "current", arguments)
+    raw = now | as_previous(before)
+    if is_far:
+        return [ratio("tree_job_over_previous_at_100_ms", now["sum_ms"], before["sum_ms"], raw)]
+    return [
+        ratio("tree_job_over_previous", now["sum_ms"], before["sum_ms"], raw),
+        ratio("tree_blocks_per_sum", now["blocks"], now["sums"], {"previous": before["blocks"] / before["sums"]}),
+    ]
+
+
+async def _time_job(code: Path, folder: Path, arguments: Sequence[str | Path]) -> dict[str, float]:
+    progress(f"tree job, with the code in {code}")
+    await asyncio.to_thread(folder.mkdir)
+    command = (sys.executable, "-P", Path(__file__).with_name("tree_job.py"), folder, *arguments)
+    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, env=environment_for(code))
+    output, _ = await process.communicate()
+    if process.returncode:
+        raise ClusterError(f"the tree job failed; see the logs in {folder}")
+    timed = json.loads(output)
+    assert timed["code"] == str(code), "the process imported another version"
+    progress("{sums} sums of {sum_ms:.0f} ms".format(**timed["figures"]))
+    return timed["figures"]
 
 
 def _tree_seconds(boosting: Boosting, site: Site) -> Iterator[float]:

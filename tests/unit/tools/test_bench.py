@@ -14,6 +14,7 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
+from node.local.plan import scenario_names
 from node.local.processes import ClusterError
 from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.tools.bench.bare import _chunks
@@ -22,8 +23,8 @@ from tests.tools.bench.consensus import ORGS, TRANSACTION_BYTES, registration, t
 from tests.tools.bench.crew import Crew
 from tests.tools.bench.disk import copy_seconds, sync_seconds
 from tests.tools.bench.growth import growth
-from tests.tools.bench.metrics import Metric, as_json, machine, percentile, ratio, uses_sha_extensions
-from tests.tools.bench.parts import PARTS, Benchmark, chosen_parts
+from tests.tools.bench.metrics import Metric, as_json, machine, median_of, percentile, ratio, uses_sha_extensions
+from tests.tools.bench.parts import PARTS, chosen_parts
 from tests.tools.bench.peers import _correct_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.syncs import count_syncs
@@ -98,13 +99,14 @@ def test_json_holds_machine_flat_figures_and_raw_numbers():
 
 
 def test_the_parts_give_the_figures_that_were_promised():
-    privacy = ("trimmed_worst_auc", "private_auc", "secure_auc_difference", "eight_bit_auc_difference")
+    privacy = ("private_auc", "secure_auc_difference", "eight_bit_auc_difference")
     assert {name: part.metrics for name, part in PARTS.items()} == {
         "daemon": ("daemon_idle_mb",),
         "startup": ("help_over_imports", "status_over_imports", "job_list_over_imports", "study_list_over_imports"),
         "simulate": ("simulate_over_loop",),
         "consensus": ("latency_p50_over_rtt", "latency_p99_over_rtt", "tx_rate_over_bound"),
         "consensus-training": ("latency_p99_training_over_idle",),
+        "consensus-long-rounds": ("long_rounds_over_idle",),
         "consensus-traffic": ("messages_over_ideal", "bytes_over_ideal"),
         "consensus-state": ("block_cost_1m_over_1k",),
         "consensus-syncs": ("syncs_per_block",),
@@ -122,11 +124,12 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-mlp": ("mlp_round_over_training",),
         "training-ddp": ("ddp_over_torchrun",),
         "training-dask": ("dask_round_over_local",),
-        "scenarios": ("together_over_pooled",),
+        **{f"scenarios-{name}": (f"{name}_together_over_pooled",) for name in scenario_names()},
         **{
-            f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[2 * (name == "flights") :])
+            f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[name == "flights" :])
             for name in ("heart", "credit", "drives", "flights")
         },
+        **{f"privacy-{name}-attacks": (f"{name}_trimmed_worst_auc",) for name in ("heart", "credit", "drives")},
         "privacy-visits": tuple(f"{unit}_auc_{count}_persons" for count in (100, 1000) for unit in ("row", "person")),
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         "sharing-rules": ("decisions_per_s",),
@@ -138,7 +141,10 @@ def test_the_parts_give_the_figures_that_were_promised():
             "peak_memory_over_model",
         ),
         "peers": ("averaging_over_hivemind", "secure_over_hivemind"),
-        "scaling": tuple(f"{kind}_{count}_members_s" for kind in ("plain", "secure") for count in (4, 8, 16)),
+        "link": ("secure_bytes_per_value", "secure_over_hivemind_at_100_mbit"),
+        **{f"peak-{kind}": (f"{kind}_peak_above_previous_mb",) for kind in ("plain", "secure", "trimmed")},
+        "peak-eight-bit": ("eight_bit_peak_above_previous_mb",),
+        **{f"scaling-{n}-{kind}": (f"{kind}_{n}_members_s",) for kind in ("plain", "secure") for n in (4, 8, 16)},
         "tables": ("table_speed_over_pyarrow", "table_mb"),
         "tables-commands": ("job_new_over_pyarrow", "study_new_over_pyarrow", "job_check_over_pyarrow"),
         "gigabyte": ("table_speed_over_pyarrow", "table_mb"),
@@ -154,17 +160,20 @@ def test_the_parts_give_the_figures_that_were_promised():
         "statistics-large": ("glm_over_statsmodels", "glm_memory_over_design"),
         "trees-speed": ("histograms_over_xgboost",),
         "trees-memory": ("tree_memory_over_table",),
-        "trees-job": ("tree_job_s",),
-        "trees-wan": ("tree_job_at_100_ms_s",),
+        "trees-job": ("tree_job_over_previous", "tree_blocks_per_sum"),
+        "trees-wan": ("tree_job_over_previous_at_100_ms",),
         "wan-cut": ("cut_round_over_deadline",),
-        "compute-daemons": ("wall_over_work", "empty_items_over_dask", "killed_over_share"),
-        "compute-plans": ("plan_over_bound", "jain_index"),
+        "compute-work": ("wall_over_work",),
+        "compute-empty": ("empty_items_over_dask",),
+        "compute-killed": ("killed_over_share",),
+        "compute-plans": ("plan_over_bound",),
+        "compute-fairness": ("jain_index",),
         "web": ("page_kb", "page_over_bare", "viewers_block_p99_over_alone"),
     }
 
 
 def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
-    own = ["consensus", "consensus-training", "consensus-traffic", "consensus-state", "consensus-syncs"]
+    own = ["consensus", *(f"consensus-{name}" for name in ("training", "long-rounds", "traffic", "state", "syncs"))]
 
     assert chosen_parts("consensus") == own
     assert chosen_parts("consensus-state") == ["consensus-state"]
@@ -176,15 +185,18 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
         if name
         not in (
             *memory,
-            "scenarios",
             "peers",
-            "scaling",
+            "link",
             "gigabyte",
             "private-statistics-1000",
             "private-statistics-50000",
             "sources",
             "jobcheck",
             "compute-plans",
+            "compute-fairness",
+            *chosen_parts("scenarios"),
+            *chosen_parts("scaling"),
+            *chosen_parts("peak"),
             *chosen_parts("wan"),
             *chosen_parts("trees"),
             *chosen_parts("priority"),
@@ -205,7 +217,7 @@ def test_growth_shows_memory_that_piles_up_and_is_collected_before_the_end():
 
 def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monkeypatch, tmp_path, capsys):
     monkeypatch.setenv("PATH", str(tmp_path))
-    options = Namespace(part="training-mlp", json=tmp_path / "figures.json", count=1)
+    options = Namespace(parts=["training-mlp"], json=tmp_path / "figures.json", count=1)
 
     assert asyncio.run(_run(options)) == 0
 
@@ -214,23 +226,10 @@ def test_without_bubblewrap_a_part_that_needs_it_is_skipped_with_the_reason(monk
     assert json.loads(options.json.read_text())["skipped"] == {"training-mlp": reason}
 
 
-def test_an_interrupted_run_has_printed_and_saved_its_finished_parts(monkeypatch, tmp_path, capsys):
-    async def finish(place):
-        return [Metric("first_s", 1.25, {"raw_s": 2.5})]
+def test_runs_give_the_median_of_the_value_and_of_each_raw_number():
+    runs = [Metric("x", 9.0, {"a": 1.0}), Metric("x", 1.0, {"a": 7.0, "b": 5.0}), Metric("x", 2.0, {"a": 3.0})]
 
-    async def interrupt(place):
-        raise asyncio.CancelledError
-
-    monkeypatch.setitem(PARTS, "trial-first", Benchmark(("first_s",), finish))
-    monkeypatch.setitem(PARTS, "trial-second", Benchmark(("second_s",), interrupt))
-    options = Namespace(part="trial", json=tmp_path / "figures.json", count=1, table="")
-
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(_run(options))
-
-    saved = json.loads(options.json.read_text())
-    assert (saved["figures"], saved["unfinished"]) == ({"first_s": 1.25}, ["trial-second"])
-    assert "1.25" in capsys.readouterr().out
+    assert median_of(runs) == Metric("x", 2.0, {"a": 3.0, "b": 5.0})
 
 
 @pytest.mark.skipif((sys.platform, platform.machine()) != ("linux", "x86_64"), reason="needs Linux on x86")
@@ -263,7 +262,7 @@ async def rounds_with_errors(folder, *errors):
     """Conduct one peer that is always right, and one whose averages have these errors in turn."""
     (folder / "peer.py").write_text(SCRIPTED_PEER)
     async with Crew("peer", [("0",), errors], folder / "log", {"PYTHONPATH": str(folder)}) as crew:
-        return await _correct_rounds(crew, [[]])
+        return await _correct_rounds(crew, [[]], ROUNDS)
 
 
 async def test_a_round_with_a_wrong_average_is_counted_instead_of_timed(tmp_path):
