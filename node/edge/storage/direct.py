@@ -6,6 +6,7 @@ import mmap
 import os
 from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 
 from node.base.machine import start_writeback
 
@@ -19,8 +20,8 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
 
     Uses `O_DIRECT` unless the file should stay `cached`, or the system rejects it.
     """
-    # Mapped memory has the alignment that `O_DIRECT` needs. The disk writes one block while the other is filled.
-    block, other = (memoryview(mmap.mmap(-1, BLOCK_BYTES)) for _ in range(2))
+    # The disk writes one block while the other is filled.
+    block, other = _aligned_block(), _aligned_block()
     filled = 0
     writing: Future[None] | None = None
     with ThreadPoolExecutor(1, "disk") as disk:
@@ -38,6 +39,14 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
     if writing is not None:
         writing.result()
     _write_all(descriptor, block[:filled])
+
+
+def _aligned_block() -> memoryview:
+    block = mmap.mmap(-1, BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
+    # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
+    with suppress(AttributeError, OSError):
+        block.madvise(mmap.MADV_HUGEPAGE)
+    return memoryview(block)
 
 
 def _write_block(descriptor: int, block: memoryview, cached: bool) -> None:
