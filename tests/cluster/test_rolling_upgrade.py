@@ -288,6 +288,17 @@ async def propose_to_the_previous_release(network: MixedNetwork, finished: str) 
     await network.finish(custom, PROPOSER, LAGGARD)
 
 
+async def grow_trees(network: MixedNetwork):
+    draft = network.site.root / "trees.toml"
+    if not draft.exists():
+        options = ("--label", "ill", "--model", "trees", "--out", draft)
+        await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), *options)
+    id_ = await network.propose("propose", draft, "--rounds", 2)
+    await network.approve(id_, *ORGS)
+    await network.finish(id_, *ORGS)
+    return network.job(id_)
+
+
 async def vote_without_the_laggard(network: MixedNetwork) -> None:
     site = network.site
     assert f"security fixes of 0.5.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
@@ -327,5 +338,10 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study_and
     await network.install(LAGGARD, old=True)
     await query_both_releases(network, results)
     await propose_to_the_previous_release(network, finished)
+    before = await grow_trees(network)
     await vote_without_the_laggard(network)
     await query_after_the_vote(network, results)
+    after = await grow_trees(network)
+
+    assert (before.chained, after.chained) == (False, True)
+    assert (after.model, after.sums) == (before.model, before.training_round)

@@ -38,7 +38,7 @@ LOGISTIC = {"kind": "logistic"}
 TRAINING = {"epochs": 1, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01}
 CONFIRM = {"confirm": lambda question: None}
 NOT_FROM_ROWS = {"ReachRequest", "SnapshotsRequest"}
-DERIVED_FROM_ROWS = ("commit", "prepared", "reduced", "have", "finish", "take", "seal")
+DERIVED_FROM_ROWS = ("commit", "prepared", "reduced", "have", "finish", "checkpoint", "take", "seal")
 
 
 @dataclass
@@ -104,7 +104,7 @@ async def leaving(stack, tmp_path, terms):
 
 
 async def trees(stack, tmp_path):
-    return await leaving(stack, tmp_path, tree_job(rounds=200, held_out=False))
+    return await leaving(stack, tmp_path, tree_job(rounds=1000, held_out=False))
 
 
 async def fedavg(stack, tmp_path):
@@ -124,7 +124,7 @@ async def deleted_data(stack, tmp_path):
         use_held_keys(member, cluster[M2])
         await member.data.remove("rows")
 
-    cluster, _, read = await running_job(stack, tmp_path, tree_job(rounds=200, held_out=False), add_data_set)
+    cluster, _, read = await running_job(stack, tmp_path, tree_job(rounds=1000, held_out=False), add_data_set)
     return Scenario(cluster, remove, lambda: read().is_left_out(M2))
 
 

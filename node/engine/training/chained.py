@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, assert_never
 
 from node.base.crypto import digest, shared_secret
-from node.base.ports import BulkRefused, Keyring
+from node.base.ports import BulkRefused, Keyring, Signer
 from node.base.types import Digest, OrgId, PublicKey, Tick
 from node.core.averaging import chained
 from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, LOST_RULE, REPEAT_RULE, SUM_RULE
@@ -30,6 +30,7 @@ from node.ledger.contracts import training
 from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, JobView
 from node.ml.ports import LearnerError
 
+KEY_POLL_S = 1.0
 LOG_LOST = (
     "This member was restored from a backup, or has lost its log of the job's sums. Without the current log, repeated "
     "sums could reveal more about its rows, so it leaves the job. Propose the job again."
@@ -80,7 +81,11 @@ class ChainedSums:
         job, number, services = step.job, step.record.training_round, self.services
         while True:
             keys = self._keys_of(job)
-            chain = await self._chain(step, keys)
+            if self.keyring is None or (signer := self.keyring.signer(keys[services.org])) is None:
+                step.running.data.note = f"{job.name} waits, because this member does not have its current node key."
+                await asyncio.sleep(KEY_POLL_S)
+                continue
+            chain = await self._chain(step, keys, signer)
             if reported is not None:
                 # An honest member reports only after this member's confirmation, and answers no new attempt.
                 if chain.stored is None or await self._checkpoint(step, chain.stored) != reported:
@@ -99,13 +104,11 @@ class ChainedSums:
         # A participant that has left the network has no key. The round reports it, which ends the job.
         return {org: keys.get(org, PublicKey(bytes(32))) for org in job.terms.participants}
 
-    async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey]) -> chained.Chain[State]:
+    async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey], signer: Signer) -> chained.Chain[State]:
         job, record, services = step.job, step.record, self.services
         if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
             raise LeaveError(LOG_LOST, LOST_RULE)
         base, _ = await self.models.base(step, None)
-        if self.keyring is None or (signer := self.keyring.signer(keys[services.org])) is None:
-            raise LearnerError("This member cannot sign its sums, because it does not have its current node key.")
         secrets = {}
         if job.aggregation.secure:
             key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))

@@ -38,11 +38,12 @@ def test_a_job_has_the_proposed_options(options):
 def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
     options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
-    options = replace(options, about=About(contact="a"), server_optimizer=OptimizerTerm("a", "{}"))
+    options = replace(options, about=About(contact="a"), server_optimizer=OptimizerTerm("a", "{}"), chained=True)
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "about": f"01{0:08x}{1:08x}61{0:08x}{0:08x}",
         "aggregation": f"0101{0:016x}{32:016x}{10**9:016x}{0:016x}",
+        "chained": "01",
         "exact": "01",
         "holds_out": "01",
         "leaf_hash": "02",
