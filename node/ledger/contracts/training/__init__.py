@@ -81,7 +81,7 @@ from node.ledger.contracts.training.jobs import (
     withdraw,
 )
 from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
-from node.ledger.contracts.training.open_round import awaited_in
+from node.ledger.contracts.training.open_round import awaited, awaited_in
 from node.ledger.contracts.training.options import (
     PROPOSE_JOB_SINCE,
     JobOptions,
@@ -137,7 +137,6 @@ from node.ledger.contracts.training.secure import (
 from node.ledger.contracts.training.store import (
     CONTRACT,
     JobView,
-    awaited,
     changed_jobs,
     is_query,
     job,
@@ -217,7 +216,9 @@ def _examples() -> Examples:
     for index, org in enumerate(orgs[:2]):
         yield Call(org, "reduced", Reduced(job_id, 1, 0, index, zero))
     yield Call("ada", "finish", Finish(job_id, 1, job_id, Ending.FINAL))
-    job_id = yield Call("ada", "propose-job", replace(exact, named=named_terms(replace(exact_options(2), chained=True))))
+    job_id = yield Call(
+        "ada", "propose-job", replace(exact, named=named_terms(replace(exact_options(2), chained=True)))
+    )
     for method, payload in (
         ("approve", Approve(job_id, zero, 10)),
         ("commit", Commit(job_id, 0, zero, EXPONENT_MIN, 0)),

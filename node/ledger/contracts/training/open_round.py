@@ -1,6 +1,7 @@
 """The open training round of a job, as contract methods load, change and save it."""
 
 from dataclasses import dataclass, replace
+from typing import assert_never
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
@@ -145,6 +146,34 @@ def awaited_in(round_: TrainingRound) -> set[OrgId]:
     if round_.phase is Phase.CLOSING:
         return {range_.reducer for range_ in round_.ranges if range_.start < range_.stop}
     return set()
+
+
+def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
+    """The members that the round is waiting for. Empty only if it is closed or waits for absent members."""
+    pending_reducers = {part.reducer for part in record.ranges if part.root is None}
+    match record.phase:
+        case Phase.COMMITTING:
+            done = {commitment.org for commitment in record.commitments}
+        case Phase.PREPARING:
+            done = {prepared.org for prepared in record.prepared}
+        case Phase.REDUCING if record.ranges:
+            return tuple(
+                sorted(
+                    pending_reducers
+                    | {complaint.member for complaint in record.missing if complaint.by in pending_reducers}
+                )
+            )
+        case Phase.CLOSING if pending_reducers:
+            return tuple(sorted(pending_reducers))
+        case Phase.REDUCING | Phase.CLOSING:
+            done = {have.org for have in record.haves}
+        case Phase.CLOSED:
+            return ()
+        case _:
+            assert_never(record.phase)
+    silent = tuple(org for org in record.cohort if org not in done)
+    # Dropped members still count for the quorum. If all others have reported, it needs them.
+    return tuple(org for org in silent if org not in record.dropped) or silent
 
 
 def mark_done(context: Context, id_: Digest, terms: JobTerms, job: Job, number: int) -> Job:

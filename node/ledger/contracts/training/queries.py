@@ -16,10 +16,11 @@ from node.ledger.contracts.training.exact_types import (
     QueryApprovals,
 )
 from node.ledger.contracts.training.jobs import load_job
+from node.ledger.contracts.training.open_round import awaited
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.query_charges import QueryCost, charge_query
 from node.ledger.contracts.training.state_keys import asked_key, job_key, named_terms_key, query_key
-from node.ledger.contracts.training.store import asked_by, awaited, emit, forget_query, job
+from node.ledger.contracts.training.store import asked_by, emit, forget_query, job
 from node.ledger.contracts.training.types import Approval, JobState, JobTerms
 
 END_STEPS = 1_000

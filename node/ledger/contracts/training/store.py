@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import assert_never
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
@@ -471,34 +470,6 @@ def leaf_values_max(view: View, id_: Digest) -> int:
     """Maximum number of values in one leaf of a job's updates."""
     size = view.load(LeafSize, leaves_key(id_))
     return LEAF_VALUES if size is None else size.values_max
-
-
-def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
-    """The members that the round is waiting for. Empty only if it is closed or waits for absent members."""
-    pending_reducers = {part.reducer for part in record.ranges if part.root is None}
-    match record.phase:
-        case Phase.COMMITTING:
-            done = {commitment.org for commitment in record.commitments}
-        case Phase.PREPARING:
-            done = {prepared.org for prepared in record.prepared}
-        case Phase.REDUCING if record.ranges:
-            return tuple(
-                sorted(
-                    pending_reducers
-                    | {complaint.member for complaint in record.missing if complaint.by in pending_reducers}
-                )
-            )
-        case Phase.CLOSING if pending_reducers:
-            return tuple(sorted(pending_reducers))
-        case Phase.REDUCING | Phase.CLOSING:
-            done = {have.org for have in record.haves}
-        case Phase.CLOSED:
-            return ()
-        case _:
-            assert_never(record.phase)
-    silent = tuple(org for org in record.cohort if org not in done)
-    # Dropped members still count for the quorum. If all others have reported, it needs them.
-    return tuple(org for org in silent if org not in record.dropped) or silent
 
 
 def emit(context: Context, name: str, id_: Digest, number: int, detail: str = "") -> None:
