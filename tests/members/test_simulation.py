@@ -73,6 +73,7 @@ MLP = {"kind": "mlp", "hidden": [8]}
         long("two sites of trees", tree_job("classes", rounds=12, patience=2), 2),
         long("logistic", network_job({"kind": "logistic"}, rounds=20, patience=2)),
         long("momentum", network_job(MLP, LABELS["regression"], aggregation={"momentum": 0.5, "bits": 8})),
+        long("16 bits", network_job({"kind": "mlp", "hidden": [48, 32]}, aggregation={"bits": 16})),
         long("server optimizer", network_job(MLP, aggregation={"server_optimizer": "yogi", "weighting": "rows"})),
         long("median", network_job(MLP, LABELS["classes"], aggregation={"rule": "median"}), 4),
         long("survival", network_job(MLP, {"kind": "survival", "name": "time", "event": "late"})),

@@ -14,8 +14,9 @@ REQUIREMENTS = {
     "statistics": ("statsmodels>=0.14", "lifelines>=0.30"),
     "trees": (f"{_XGBOOST}>=3.1", "shap>=0.50", "pandas>=2.2"),
     "hivemind": ("hivemind==1.1.12",),
+    "lora": ("transformers==5.27.1", "peft==0.22.0", "accelerate==1.16.0"),
 }
-BORROWING = ("hivemind",)
+BORROWING = ("hivemind", "lora")
 """Topics that use whichever of their dependencies the project has, to save a download of torch."""
 _PIP = (sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
 

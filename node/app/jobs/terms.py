@@ -75,7 +75,8 @@ def _aggregation(aggregation: Mapping[str, Any], translate: Translate) -> Iterat
         yield translate("exact sums of histograms, over all participants")
         return
     yield aggregation["rule"]
-    yield translate("8-bit updates") if aggregation["bits"] == 8 else translate("full precision")
+    bits = aggregation["bits"]
+    yield translate("{bits}-bit updates", bits=str(bits)) if bits in (8, 16) else translate("full precision")
     if aggregation["momentum"]:
         yield translate("server momentum {value}", value=f"{aggregation['momentum']:g}")
     if aggregation["max_update"]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from node.local.plan import read_scenario, scenario_names
 from node.programs.sandbox import why_not
 from tests.tools import previous_release
-from tests.tools.bench import compute
+from tests.tools.bench import compute, sixteen_bits
 from tests.tools.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -127,6 +127,15 @@ def _attacks(scenario: str) -> Benchmark:
     )
 
 
+def _accuracy(model: str, measure: Callable[[Path, int], list[Metric]]) -> Benchmark:
+    return Benchmark(
+        (f"{model}_accuracy_loss_16_bits",),
+        lambda place: asyncio.to_thread(measure, place.root, place.count),
+        sixteen_bits.SEEDS,
+        on_request=True,
+    )
+
+
 def _private_statistics(rows: int) -> Benchmark:
     return Benchmark(
         private_metrics(rows),
@@ -238,6 +247,8 @@ PARTS: Mapping[str, Benchmark] = {
     # The only table whose model is large enough for 8-bit leaves.
     "privacy-flights": _privacy("flights", ENCODING_METRICS),
     "privacy-visits": Benchmark(UNIT_METRICS, lambda place: measure_units(place.root), on_request=True),
+    "accuracy-cnn": _accuracy("cnn", sixteen_bits.measure_cnn),
+    "accuracy-lora": _accuracy("lora", sixteen_bits.measure_lora),
     "sharing-rules": Benchmark(("decisions_per_s",), lambda place: measure_rulings()),
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),

@@ -20,6 +20,7 @@ import lepton
 from node.local.plan import SCENARIOS
 from tests.tools import ROOT
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.progress import progress
 from tests.tools.reference_packages import installed
 
 SEEDS = 2
@@ -45,7 +46,9 @@ def measure_cnn(root: Path, seeds: int = SEEDS) -> list[Metric]:
     def run(settings: Mapping[str, Any], seed: int) -> lepton.Simulation:
         recipe = {"recipe.seed": seed, "recipe.held_out": True, "recipe.reproducible": True}
         data = sorted(folder.glob("*.parquet"))
-        return lepton.simulate(folder / "job.json", data, rounds=ROUNDS, settings=recipe | settings, seed=seed, quiet=True)
+        return lepton.simulate(
+            folder / "job.json", data, rounds=ROUNDS, settings=recipe | settings, seed=seed, quiet=True
+        )
 
     return [_compare("cnn_accuracy_loss_16_bits", run, seeds)]
 
@@ -82,7 +85,7 @@ def _compare(name: str, run: Callable[[Mapping[str, Any], int], lepton.Simulatio
             metrics = result.rounds[-1].metrics
             rows = [result.sites[site].rows for site in metrics]
             percents[bits].append(100 * statistics.fmean((one["accuracy"] for one in metrics.values()), rows))
-            print(f"seed {seed}, {bits} bits: accuracy {percents[bits][-1]:.2f}%", result.rounds[-1].score, len(result.warnings), result.warnings[:3], flush=True)
+            progress(f"seed {seed}, {bits} bits: accuracy {percents[bits][-1]:.2f}%")
     means = {bits: statistics.mean(values) for bits, values in percents.items()}
     return Metric(name, means[24] - means[16], {f"accuracy_{bits}_bits_percent": mean for bits, mean in means.items()})
 

@@ -1,5 +1,6 @@
 """Checks a run from the ledger's history and from what members served, independently of the product's own rules."""
 
+import math
 from collections import defaultdict
 from collections.abc import Collection
 from itertools import combinations
@@ -114,7 +115,9 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
             changes.append(np.sort(updates, axis=0)[faulty:-faulty].mean(axis=0))
         else:
             changes.append(np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates]))
-        tolerance += 2.0 ** (record.exponent - 19)
+        # Masked 16-bit values share their range among the participants.
+        bits = 19 if job.aggregation.bits != 16 else 13 - math.log2(len(job.weights) if job.aggregation.secure else 1)
+        tolerance += 2.0 ** (record.exponent - bits)
     term = job.options.server_optimizer
     expected = sum(changes if term is None else server_steps(term.name, term.values, changes))
     _, file = next(iter(files.items()))

@@ -56,7 +56,7 @@ class _Run:
         return TrainingWorld(
             folder,
             scenario.count,
-            length=60,
+            length=scenario.length,
             aggregation=scenario.aggregation,
             privacy_cost=1_000 if scenario.kind == "private" else None,
             server_optimizer=scenario.optimizer and term_of(scenario.optimizer, OPTIMIZERS[scenario.optimizer]),

@@ -1,10 +1,11 @@
 """Draws a job and a schedule of faults from a seed."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from node.base.types import OrgId
 from node.ledger.contracts.training import Aggregation, Phase, Rule, exact_options, quorum
+from node.ledger.contracts.training.leaves import LEAF_VALUES
 
 ROUNDS = 2
 MAX_UPDATE_BILLIONTHS = 4 * 10**9
@@ -61,6 +62,11 @@ class Scenario:
     """A key of `OPTIMIZERS`."""
 
     @property
+    def length(self) -> int:
+        """Only full leaves have 16 bits, and each participant gets at least one leaf."""
+        return 60 + (LEAF_VALUES * self.count if self.aggregation.is_narrow else 0)
+
+    @property
     def rounds(self) -> int:
         """With an optimizer, a member that returns from the last fault needs a state that it has not computed."""
         return ROUNDS if self.optimizer is None else ROUNDS + 1
@@ -93,6 +99,8 @@ def draw(seed: int) -> Scenario:
             Fault(rng.choice(STAGES), rng.uniform(0, 0.1), "restore", (rng.choice(orgs),), rng.choice((0.1, 4)))
         )
     optimizer = rng.choice((None, None, *OPTIMIZERS))
+    if kind != "private" and rng.random() < 0.4:
+        aggregation = replace(aggregation, bits=16)
     return Scenario(seed, kind, count, minimum, aggregation, tuple(faults), byzantine, latency_s, optimizer=optimizer)
 
 

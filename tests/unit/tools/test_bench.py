@@ -132,6 +132,8 @@ def test_the_parts_give_the_figures_that_were_promised():
         **{f"privacy-{name}-attacks": (f"{name}_trimmed_worst_auc",) for name in ("heart", "credit", "drives")},
         "privacy-visits": tuple(f"{unit}_auc_{count}_persons" for count in (100, 1000) for unit in ("row", "person")),
         "sharing": ("add_over_crypto", "fetch_over_stream", "resident_mb"),
+        "accuracy-cnn": ("cnn_accuracy_loss_16_bits",),
+        "accuracy-lora": ("lora_accuracy_loss_16_bits",),
         "sharing-rules": ("decisions_per_s",),
         "averaging": (
             "averaging_over_stream",
@@ -197,6 +199,7 @@ def test_a_parts_own_parts_run_with_it_and_long_ones_only_when_named():
             *chosen_parts("scenarios"),
             *chosen_parts("scaling"),
             *chosen_parts("peak"),
+            *chosen_parts("accuracy"),
             *chosen_parts("wan"),
             *chosen_parts("trees"),
             *chosen_parts("priority"),

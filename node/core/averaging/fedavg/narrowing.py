@@ -6,7 +6,7 @@ from typing import Final
 
 import numpy as np
 
-from node.core.averaging.fedavg.scales import Scales
+from node.core.averaging.fedavg.scales import LEVEL_MAX, Scales
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s
 from node.core.averaging.sum.layout import Layout
@@ -15,6 +15,8 @@ from node.core.averaging.sum.packing import Contribution
 
 CARRY: Final = np.dtype([("position", "<u4"), ("change", "<f4")])
 """A carry is a sequence of these records: the part of each clipped change that was not sent."""
+_SAMPLE_STRIDE: Final = 61
+"""The rounding error is estimated from every so many values."""
 
 
 def with_carry(new: Float32s, carry: bytes) -> Float32s:
@@ -40,14 +42,16 @@ class Narrowed(Contribution):
         weight: int,
         secret: Callable[[str], bytes],
         keep: Callable[[bytes], None],
+        log: Callable[[str], None],
     ) -> None:
-        """`secret` derives this update's key for a purpose. `keep` gets the carry, after the last block."""
+        """`secret` derives this update's key for a purpose. After the last block, `keep` gets the carry."""
         assert steps.is_weighted
         self.length = steps.length
-        self._steps, self._layout, self._scales, self._keep = steps, layout, scales, keep
+        self._steps, self._layout, self._scales, self._keep, self._log = steps, layout, scales, keep, log
         self._step = math.ldexp(1.0, scales.exponent - VALUE_BITS + 1) / weight
         self._rounding, self._clipping = Keystream(secret("rounding")), Keystream(secret("clipping"))
         self._carry: list[bytes] = []
+        self._squares = self._error_squares = 0.0
 
     def values(self, start: int, stop: int) -> Int32s:
         """[start, stop) must be one of the layout's blocks."""
@@ -60,6 +64,9 @@ class Narrowed(Contribution):
             part &= (1 << shift) - 1
             part += steps[at]
             part >>= shift
+            sample = steps[at][::_SAMPLE_STRIDE].astype(np.float64)
+            self._squares += float(np.square(sample).sum())
+            self._error_squares += float(np.square(sample - (part[::_SAMPLE_STRIDE] << shift)).sum())
             if max(-int(part.min()), int(part.max())) > self._scales.limit:
                 self._clip(part, steps[at], start + at.start, shift)
         return values
@@ -67,6 +74,13 @@ class Narrowed(Contribution):
     def finish(self) -> None:
         carry, self._carry = b"".join(self._carry), []
         self._keep(carry)
+        if self.clipped:
+            self._log(f"{self.clipped:,} values of the update exceed the 16-bit range; the next round sends the rest")
+        if self._error_squares > self._squares:
+            self._log(
+                "the update is smaller than the error of rounding it to 16 bits. That error shrinks in each of the "
+                f"first {LEVEL_MAX} rounds; to avoid it, lower max_update in the job's [aggregation] table"
+            )
 
     def _clip(self, values: Int32s, steps: Int32s, start: int, shift: int) -> None:
         """Give each value beyond the limit a random magnitude within it.

@@ -17,7 +17,7 @@ from node.core.averaging.fedavg import (
     least_norm,
     limit_norm,
 )
-from node.core.averaging.fedavg.narrowing import CARRY, Narrowed, with_carry
+from node.core.averaging.fedavg.narrowing import Narrowed, with_carry
 from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
@@ -222,13 +222,8 @@ class FedAvg(Algorithm):
         return quantizer, precision_notes(report, max_update)
 
     def _narrow(self, steps: Quantizer, state: State, site: Site, carry: Carry) -> Narrowed:
-        def keep(clipped: bytes) -> None:
-            carry.keep(clipped)
-            if count := len(clipped) // CARRY.itemsize:
-                site.log(f"{count:,} values of the update exceed the 16-bit range; the rest follows in the next round")
-
-        layout, scales = self.layout(state), self._scales(state)
-        return Narrowed(steps, layout, scales, weight=self.weight(site.org), secret=site.secret, keep=keep)
+        layout, scales, weight = self.layout(state), self._scales(state), self.weight(site.org)
+        return Narrowed(steps, layout, scales, weight=weight, secret=site.secret, keep=carry.keep, log=site.log)
 
     def _scales(self, state: State) -> Scales:
         sizes, exponent = [size for _, size in self._tensors(state.preprocessing)], self.job.aggregation.fixed_exponent

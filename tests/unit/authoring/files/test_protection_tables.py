@@ -94,6 +94,16 @@ def test_updates_are_as_narrow_as_their_precision_allows(propose, tables, bits):
     assert on_ledger(propose(tables)).aggregation.bits == bits
 
 
+@pytest.mark.parametrize(("tables", "is_secure"), [(AUTO, True), (SECURE, True), (ROBUST, False)])
+def test_16_bits_keep_secure_aggregation_and_need_protocol_version_4(propose, tables, is_secure):
+    proposal = propose(tables + "bits = 16", top="start_with = 4", protocol=4)
+
+    assert (proposal.aggregation.secure, proposal.aggregation.bits) == (is_secure, 16)
+    assert proposal.call(4)[0] == "propose-job"
+    with pytest.raises(JobFileError, match=r"bits = 16 needs protocol version 4.*lepton network upgrade"):
+        proposal.call(3)
+
+
 def test_tasks_that_train_without_noise_reject_a_private_job(propose, tmp_path):
     propose(PRIVATE)
 
@@ -168,6 +178,7 @@ def test_an_old_network_is_told_to_upgrade(propose, tables):
     [
         (SECURE + 'rule = "median"', {}, "cannot be combined with rule"),
         (SECURE + "bits = 8", {}, "cannot be combined with bits"),
+        (AUTO + "bits = 16\n" + PRIVATE, {}, "a private job cannot use bits = 16"),
         (SECURE, {"count": 2}, "at least 3 participants"),
         (SECURE, {"minimum": 2}, "minimum of at least 3"),
         (ROBUST, {"count": 3}, "at least 4 participants"),

@@ -137,6 +137,8 @@ WAITING_JOBS = pytest.mark.parametrize(
         (replace(ROBUST, max_byzantine=2), {"count": 6, "minimum": 5}, "at least 7 participants"),
         (replace(ROBUST, max_byzantine=2), {"count": 7, "minimum": 4}, "minimum of at least 5"),
         (Aggregation(), {"cost": 5}, "need a max_update"),
+        (replace(FIXED, bits=16), {"cost": 5}, "cannot use bits = 16"),
+        (replace(SECURE, bits=16), {"cost": 5}, "cannot use bits = 16"),
         (FIXED, {"cost": 0}, "privacy cost"),
         (FIXED, {"cost": 10**10 + 1}, "privacy cost"),
         (FIXED, {"cost": 5, "patience": 2}, "remove patience"),
@@ -146,6 +148,17 @@ def test_invalid_terms_are_rejected_with_the_reason(aggregation, terms, message)
     with pytest.raises(Exception, match=message) as caught:
         Job(aggregation, start=False, **terms)
     assert caught.value.code == "bad-aggregation"
+
+
+@pytest.mark.parametrize("aggregation", [Aggregation(bits=16), replace(SECURE, bits=16)])
+def test_16_bits_are_rejected_with_the_same_words_until_protocol_version_4(aggregation):
+    bench = ContractBench(TRAINING, ["m0", "m1", "m2", "m3"], protocol=3)
+    proposal = AggregationTerms(LeafTerms(World(4, minimum=3).terms, 256, None), aggregation, None)
+
+    with pytest.raises(Exception, match="bits must be 8, 24 or 32, not 16"):
+        bench.call("m0", "propose-with-aggregation", proposal)
+    bench.upgrade()
+    bench.call("m0", "propose-with-aggregation", proposal)
 
 
 def test_a_job_for_all_members_is_validated_against_their_number():

@@ -1,0 +1,281 @@
+"""Jobs with `bits = 16`, on real engines with real model files. The oracle is FedAvg in float64."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from node.core.averaging.sum.masks import Masker
+from node.engine.training import EgressPolicy
+from node.engine.training.algorithms import algorithm_of
+from node.engine.training.algorithms.fedavg import FedAvg
+from node.engine.training.starts import stage_start
+from node.learning.spec import modelfile
+from node.learning.spec.recipe import canonical_json
+from node.learning.spec.server_optimizers import term_of
+from node.learning.spec.statistics import write_blob
+from node.learning.worker.output_checks import prepared_model
+from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
+from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
+from node.ml.ports import LearnerError, Statistics, Trained
+from tests.tools.secure_world import ROWS
+from tests.tools.server_optimizers import server_steps
+from tests.tools.training import FakeLearner, TrainingWorld
+
+pytestmark = pytest.mark.virtual_time
+
+SIZES = {"a.weight": 3_000, "b.weight": 2_000}
+SECURE = Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9)
+PLAIN = Aggregation(bits=16)
+
+
+class ScheduledLearner(FakeLearner):
+    """Its update is a random vector times the round's factor, which may be an array."""
+
+    fedavg = FedAvg
+    factors = ()
+
+    async def statistics(self, job, recipe, data):
+        return Statistics(write_blob({}, {}), 10)
+
+    async def prepare(self, job, recipe, blobs, start=None):
+        return prepared_model(recipe, blobs, start)
+
+    def update(self, training_round):
+        noise = np.random.default_rng([int(self.org[1:]), training_round]).uniform(-0.5, 1, self.length)
+        return (noise * self.factors[training_round - 1]).astype(np.float32)
+
+    async def train(self, job, preprocessing, data, training_round, base, progress):
+        self.trainings += 1
+        await asyncio.sleep(0.1)
+        return Trained((np.frombuffer(base, "<f4") + self.update(training_round)).tobytes(), 0.5)
+
+
+@asynccontextmanager
+async def running(folder, factors, aggregation=SECURE, sizes=SIZES, norm_max=None, **terms):
+    start = modelfile.write_start({name: np.zeros(size, np.float32) for name, size in sizes.items()}, None)
+    recipe = {
+        "model": {"kind": "program", "source": "# a model"},
+        "training": {"epochs": 1, "batch_rows": 8, "optimiser": "sgd", "learning_rate": 0.1},
+        "start": modelfile.start_of(start).model_dump(),
+        "seed": 0,
+    }
+    terms = {"rounds": len(factors), "minimum": 3, "recipe": canonical_json(recipe)} | terms
+    world = TrainingWorld(folder, aggregation=aggregation, **terms)
+    stage_start(folder / "m0" / "models", start)
+    for org, member in world.members.items():
+        member.learner, member.egress = ScheduledLearner(org, sum(sizes.values())), EgressPolicy(norm_max=norm_max)
+        member.learner.factors = factors
+    async with world:
+        world.approve(ROWS)
+        yield world
+
+
+def parameters(file):
+    return np.frombuffer(modelfile.open_model(file)[1], "<f4").astype(np.float64)
+
+
+def model_file(world, number, org="m0"):
+    (path,) = (world.members[org].folder / "models").glob(f"*/round-{number}.safetensors")
+    return path.read_bytes()
+
+
+def means(world):
+    """The weighted mean of each round's contributors."""
+    changes = []
+    for number in range(1, world.terms.rounds + 1):
+        orgs = world.record(number).candidates
+        updates = [world.members[org].learner.update(number).astype(np.float64) for org in orgs]
+        changes.append(np.average(updates, axis=0, weights=[world.job.weight(org) for org in orgs]))
+    return changes
+
+
+def clippings(world, org):
+    return sum("exceed the 16-bit range" in line for line in world.members[org].log)
+
+
+@pytest.mark.parametrize("aggregation", [SECURE, PLAIN], ids=["secure", "plain"])
+async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggregation):
+    length = 1_000_000
+    async with running(tmp_path, [1.0], aggregation, {"weight": length}) as world:
+        await world.until(lambda job: job.training_round == 1)
+        await asyncio.sleep(0.05)
+        world.sent.clear()
+        model = parameters(await world.finished())
+
+    assert np.abs(model - means(world)[0]).max() < (1e-3 if aggregation.secure else 5e-5)
+    assert abs((model - means(world)[0]).mean()) < 1e-6
+    assert 3.4 < max(world.sent.values()) / length <= 3.6
+
+
+async def test_each_tensor_has_a_scale_that_halves_down_to_the_floor(tmp_path):
+    sizes = {"frozen": 600, "large": 900, "late": 700, "scalar": 1, "small": 3_000}
+    factors = [np.repeat([0, 1, 0.1 * (number > 10), 1e-4, 1e-4], list(sizes.values())) for number in range(1, 13)]
+
+    async with running(tmp_path, factors, sizes=sizes) as world:
+        await world.finished()
+        files = [model_file(world, number) for number in range(13)]
+
+    frozen, large, late, _, small = np.array([list(modelfile.update_scales(file)) for file in files]).T
+    assert small.tolist() == [*range(11), 10, 10]
+    assert not frozen.any()
+    assert not large.any()
+    assert late.tolist() == [0] * 11 + [1, 1]
+    errors = np.abs(parameters(files[12]) - parameters(files[11]) - means(world)[11])
+    assert not parameters(files[12])[:600].any()
+    assert errors[2_200:].max() < 3e-6
+    assert np.abs(parameters(files[1]) - means(world)[0])[2_200] < 2e-6
+    assert not any(clippings(world, org) for org in world.orgs)
+
+
+JUMP = [5e-5] * 10 + [0.05] * 3
+"""The scale is at its floor when the updates grow a thousandfold."""
+
+
+@pytest.mark.parametrize("factors", [JUMP, [1e-3] * 10 + [0.01, 0.1, 1, 1, 1]], ids=["at once", "in three rounds"])
+async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, factors):
+    async with running(tmp_path, factors) as world:
+        await world.finished()
+        models = [parameters(model_file(world, number)) for number in range(1, len(factors) + 1)]
+
+    errors = np.abs(np.array(models) - np.cumsum(means(world), axis=0)).max(axis=1)
+    assert errors[-1] < 4e-3
+    if factors is JUMP:
+        assert errors[10] > 0.02
+        assert errors[11] < 2e-3
+
+
+@pytest.mark.parametrize(("number", "phase"), [(11, Phase.REDUCING), (12, Phase.COMMITTING), (12, Phase.CLOSING)])
+async def test_a_restart_neither_loses_nor_repeats_the_carry(tmp_path, number, phase):
+    async with running(tmp_path, JUMP, minimum=4) as world:
+        killed = world.kill_at("m1", number, phase)
+        await world.until(lambda _: bool(killed))
+        await killed[0]
+        world.members["m1"].start()
+        model = parameters(await world.finished())
+        await asyncio.sleep(5)
+
+    assert clippings(world, "m1")
+    assert np.abs(model - sum(means(world))).max() < 2e-3
+    assert not list(tmp_path.glob("*/inputs/*carry*"))
+
+
+@pytest.mark.parametrize("number", [11, 12], ids=["with a new carry", "with an earlier one"])
+async def test_a_dropped_update_does_not_change_the_carry(tmp_path, number):
+    async with running(tmp_path, [5e-5] * 15) as world:
+        world.members["m1"].learner.factors = [*JUMP[:11], *[5e-5] * 4]
+        killed = world.kill_at("m1", number, Phase.REDUCING)
+        await world.until(lambda job: job.training_round > number)
+        await killed[0]
+        world.members["m1"].start()
+        model = parameters(await world.finished())
+
+    record = world.record(number)
+    assert "m1" in {commitment.org for commitment in record.commitments} - set(record.candidates)
+    assert "m1" in world.record(14).candidates
+    assert clippings(world, "m1")
+    assert np.abs(model - sum(means(world))).max() < 2e-3
+
+
+async def test_norm_max_limits_the_update_with_its_carry(tmp_path):
+    async with running(tmp_path, JUMP, norm_max=1.0) as world:
+        for member in world.members.values():
+            member.learner.update = world.members["m0"].learner.update
+        await world.finished()
+        steps = np.diff([parameters(model_file(world, number)) for number in range(10, 13)], axis=0)
+
+    assert np.linalg.norm(steps[0]) < 0.5
+    assert 0.98 < np.linalg.norm(steps[1]) < 1.002
+
+
+@pytest.mark.parametrize(("norm_max", "is_sent"), [(0.01, True), (0.001, False)])
+async def test_a_stored_update_is_measured_without_its_rounding(tmp_path, norm_max, is_sent):
+    async with running(tmp_path, [np.repeat([1.0, 1e-3], [10, 4_990])], norm_max=0.01) as world:
+        killed = world.kill_at("m1", 1, Phase.REDUCING)
+        await world.until(lambda _: bool(killed))
+        await killed[0]
+        world.members["m1"].egress = EgressPolicy(norm_max=norm_max)
+        world.members["m1"].start()
+        await world.until_done()
+
+    assert ("m1" in world.record(1).candidates) == is_sent
+
+
+async def test_buffers_and_batch_norm_statistics_are_as_precise_as_in_a_32_bit_job(tmp_path):
+    statistics = {f"norm.running_mean{BUFFER_SUFFIX}": 600, f"norm.running_var{VARIANCE_SUFFIX}": 600}
+    sizes, models = {"a": 2_000, f"ema{BUFFER_SUFFIX}": 300} | statistics | {"z": 2_000}, []
+    for bits in (16, 32):
+        async with running(tmp_path / str(bits), [1e-3], replace(SECURE, bits=bits), sizes) as world:
+            models.append(parameters(await world.finished()))
+
+    differences = np.abs(models[0] - models[1])
+    assert differences[2_000:3_500].max() < 1e-8
+    assert 1e-5 < differences.max() < 1e-3
+
+
+@pytest.mark.parametrize("name", ["momentum", "adam"])
+async def test_the_scale_follows_the_mean_and_not_the_server_optimizers_step(tmp_path, name):
+    settings = {"server_learning_rate": 0.5, "beta_1": 0.9, "beta_2": 0.99, "tau": 0.1}
+    options = {"server_optimizer": term_of("adam", settings)}
+    if name == "momentum":
+        options = {"aggregation": replace(SECURE, momentum_millionths=900_000)}
+
+    async with running(tmp_path, [0.01] * 7, **options) as world:
+        file = await world.finished()
+
+    term = options.get("server_optimizer") or term_of("sgd", {"server_learning_rate": 1, "momentum": 0.9})
+    assert np.abs(parameters(file) - sum(server_steps(term.name, term.values, means(world)))).max() < 6e-3
+    assert list(modelfile.update_scales(file)) == [4, 4]
+
+
+@pytest.mark.parametrize("rule", [Rule.MEDIAN, Rule.TRIMMED_MEAN])
+async def test_a_huge_update_does_not_coarsen_a_robust_job(tmp_path, rule):
+    async with running(tmp_path, [1e-3], replace(PLAIN, rule=rule, max_byzantine=1)) as world:
+        world.members["m2"].learner.factors = [4.0]
+        model = parameters(await world.finished())
+
+    updates = [member.learner.update(1) for member in world.members.values()]
+    assert np.abs(model - np.median(updates, axis=0)).max() < 2e-6
+
+
+async def test_a_wrong_mask_fails_the_job(tmp_path):
+    async with running(tmp_path, [1.0], sizes={"weight": 4_096}) as world:
+        world.members["m2"].engine._secure.masker = lambda step, seed: Masker("m2", {"m2": bytes(32)})
+        await world.until_done()
+
+    assert world.job.state is JobState.FAILED
+    assert any("fails its checksum" in line for line in world.members["m0"].log)
+
+
+@pytest.mark.parametrize(
+    ("scales", "why"),
+    [(b"\x0b\x00", "from 0 to 10"), (b"\x00", "each of its 2"), (b"", "each of its 2"), (b"\x02\x00", "by half")],
+)
+async def test_a_member_does_not_train_on_forged_scales(tmp_path, scales, why):
+    class Forger(FedAvg):
+        def _header(self, preprocessing, parameters, optimizer, honest):
+            return super()._header(preprocessing, parameters, optimizer, scales if any(honest) else honest)
+
+    async with running(tmp_path, [1e-3] * 2) as world:
+        for org in world.orgs[:3]:
+            await world.members[org].stop()
+            world.members[org].learner.fedavg = Forger
+            world.members[org].start()
+        await world.until(lambda job: job.training_round == 2)
+        await asyncio.sleep(20)
+
+    assert any(why in line for line in world.members["m3"].log)
+    assert "m3" not in {commitment.org for commitment in world.record(2).commitments}
+
+
+async def test_a_daemon_rejects_a_private_recipe_that_declares_no_cost(tmp_path):
+    async with running(tmp_path, [1.0]) as world:
+        recipe = canonical_json(json.loads(world.terms.recipe) | {"privacy": {"epsilon": 4, "rounds": 1}})
+        id_, _ = world.bench.call("m0", *world.proposal(replace(world.terms, recipe=recipe), SECURE))
+        world.id = id_
+
+        with pytest.raises(LearnerError, match="private job cannot use bits = 16"):
+            algorithm_of(world.job, world.members["m1"].learner)
