@@ -16,7 +16,7 @@ from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs as Allowed
 from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
-from node.authoring.files.jobfile import read_toml
+from node.authoring.files.job_toml import read_toml
 from node.authoring.files.program_table import source_fields
 from node.base.types import Digest
 from node.engine.tasks import TaskStore

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 import lepton
 from node.app.folder.vaults import open_vault
-from node.authoring.files.jobfile import read_toml
+from node.authoring.files.job_toml import read_toml
 from node.base.environment import child_environment
 from node.base.errors import EXPLAINED
 from node.cli.main import lepton as application

@@ -1,6 +1,5 @@
 """`JobFile` declares the fields of a job file, and turns them into a proposal for the ledger."""
 
-import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
@@ -24,9 +23,10 @@ from node.authoring.files.about_table import TOO_NEW, AboutTable
 from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
+from node.authoring.files.job_toml import read_toml
 from node.authoring.files.program_table import ProgramTable
 from node.base.codec import encode
-from node.base.config_files import parse_json, parse_toml, read_config
+from node.base.config_files import parse_json, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
@@ -490,16 +490,3 @@ def check_document(file: Path, job: Any) -> dict[str, Any]:
         # "adam" is AdamW, and the only spelling that older members accept in a recipe.
         training["optimiser"] = "adam"
     return dict(job)
-
-
-def read_toml(text: str) -> dict[str, Any]:
-    """Parse a job in TOML. Raises `OversizedError` and `ValueError`, also for values that JSON cannot represent."""
-
-    def refuse(value: Any) -> None:
-        raise ValueError(f"put {value} in quotes: job files don't support dates or times")
-
-    job: dict[str, Any] = json.loads(json.dumps(parse_toml(text), default=refuse))
-    recipe = job.get("recipe")
-    if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
-        recipe["training"].setdefault("batch_rows", None)
-    return job

@@ -126,7 +126,7 @@ def _terms(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     proposed, participants = record.proposed, ", ".join(record.proposed.terms.participants)
     count = record.chained_sums or record.result.training_round
     sums = f"{count:,} exact sums over all participants, of up to {proposed.terms.rounds:,}"
-    confirmed = "the result of each" if record.chained_sums is None else "their transcript and result at each checkpoint"
+    confirmed = "the result of each" if record.chained_sums is None else "each checkpoint, which covers them all"
     rows = [
         ("Proposed", f"By {proposed.proposer} on {moment(proposed.time_ms)}, in block {proposed.height:,}"),
         ("Approved", f"By {participants}; the last approval is in block {record.job.started:,}"),

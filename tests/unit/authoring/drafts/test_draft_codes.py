@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
-from node.authoring.files.jobfile import read_toml
+from node.authoring.files.job_toml import read_toml
 from node.cli.main import lepton
 from node.learning.data.codes import suspected_codes
 from node.learning.data.rows import MISSING

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
-from node.authoring.files.jobfile import read_toml
+from node.authoring.files.job_toml import read_toml
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.tables import TableError

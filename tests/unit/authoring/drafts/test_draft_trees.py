@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from node.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
-from node.authoring.files.jobfile import JobFile, read_toml
+from node.authoring.files.job_toml import read_toml
+from node.authoring.files.jobfile import JobFile
 from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.schemas import SchemaColumn

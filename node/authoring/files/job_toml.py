@@ -1,0 +1,19 @@
+"""Parses the TOML form of a job file into the values that its JSON form would have."""
+
+import json
+from typing import Any
+
+from node.base.config_files import parse_toml
+
+
+def read_toml(text: str) -> dict[str, Any]:
+    """Parse a job in TOML. Raises `OversizedError` and `ValueError`, also for values that JSON cannot represent."""
+
+    def refuse(value: Any) -> None:
+        raise ValueError(f"put {value} in quotes: job files don't support dates or times")
+
+    job: dict[str, Any] = json.loads(json.dumps(parse_toml(text), default=refuse))
+    recipe = job.get("recipe")
+    if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
+        recipe["training"].setdefault("batch_rows", None)
+    return job
