@@ -134,6 +134,8 @@ async def measure_job(root: Path, table: str, trees: int, *, is_far: bool) -> li
     draft = draft_from_rows(largest, split.label, family=TREES)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
+    # Both run the same job, and the previous release has only the first version of the algorithm.
+    job["recipe"]["model"].pop("version", None)
     (root / "job.json").write_text(json.dumps(job))
     members = (f"{org}={path}" for org, path in split.members.items())
     arguments = (root / "job.json", str(trees), "far" if is_far else "loopback", *members)
