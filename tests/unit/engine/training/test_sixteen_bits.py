@@ -180,6 +180,22 @@ async def test_a_dropped_update_does_not_change_the_carry(tmp_path, number):
     assert np.abs(model - sum(means(world))).max() < 2e-3
 
 
+async def test_a_carry_from_a_backup_is_not_sent_again(tmp_path):
+    async with running(tmp_path, [*JUMP, 0.05], minimum=4) as world:
+        world.delay = lambda _org: 0.01
+        await world.until(lambda job: job.training_round == 11 and job.current.phase is Phase.REDUCING)
+        (path,) = tmp_path.glob("m1/inputs/*carry*")
+        backup = path.read_bytes()
+        await world.until(lambda job: job.training_round == 13 and job.current.phase is Phase.REDUCING)
+        await world.members["m1"].stop()
+        assert path.read_bytes() != backup
+        path.write_bytes(backup)
+        world.members["m1"].start()
+        model = parameters(await world.finished())
+
+    assert np.abs(model - sum(means(world))).max() < 2e-3
+
+
 async def test_norm_max_limits_the_update_with_its_carry(tmp_path):
     async with running(tmp_path, JUMP, norm_max=1.0) as world:
         for member in world.members.values():
