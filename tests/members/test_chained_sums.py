@@ -69,7 +69,9 @@ async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
         job = await network.run(tree_job(rounds=100, held_out=False))
 
         assert_centralized(network, job)
-        assert job["training_round"] == worker.calls > 100
+        assert job["training_round"] == job["model_round"] == worker.calls > 100
+        assert not (await network.clients["m1"].models.remove(job["id"])).exists()
+        assert await network.clients["m1"].models.restore(job["id"]) == Path(job["model_path"])
         assert (m1.height - on_ledger(m1, job["id"]).started) / worker.calls <= 0.2
         page = write_card(network.cluster.genesis, m1.up.store.state, m1.up.store.chain, bytes.fromhex(job["id"]))
         (card := tmp_path / "card.html").write_text(page)

@@ -144,6 +144,9 @@ async def _train(shell: Transcript, family: str) -> None:
     await shell.tail("job watch JOB", 3)
     async with shell.client() as client:
         version = (await client.models.show(shell.job)).version
+        if (await client.jobs.get(shell.job))["boosting"]:
+            # The number of checkpoints depends on the machine's speed.
+            shell.hide(version["path"].rpartition("/")[2], "model file")
     for org, part in version["contributors"].items():
         shell.hide(part["data"], f"salted hash of {org}")
     shell.sha256sum(version["path"])

@@ -139,7 +139,7 @@ class Backend:
 
     async def restore_model(self, job_id: bytes, number: int) -> str:
         """Download a round's model if it is missing, and return its path. Raises `OperatorRefusal`."""
-        job, model = self._version(job_id, number)
+        job, number, model = self._version(job_id, number)
         try:
             return str(await self._training.results.restore(job, number, model))
         except (LearnerError, OSError) as error:
@@ -147,7 +147,7 @@ class Backend:
 
     async def remove_model(self, job_id: bytes, number: int) -> str:
         """Delete a training round's model from this member's folder. Raises `OperatorRefusal`."""
-        job, _ = self._version(job_id, number)
+        job, number, _ = self._version(job_id, number)
         if job.active:
             raise OperatorRefusal("the job is still running and needs its models; remove them after it ends")
         try:
@@ -159,15 +159,19 @@ class Backend:
         """Download a file that the job's proposer shares. Raises `OperatorRefusal`."""
         await self._job_files.fetch(self._require_job(view(self._store.state, "training"), job_id), Digest(sha256))
 
-    def _version(self, job_id: bytes, number: int) -> tuple[JobView, Digest]:
+    def _version(self, job_id: bytes, number: int) -> tuple[JobView, int, Digest]:
+        """The job, and the ledger's round and digest of its model with this number."""
         training = view(self._store.state, "training")
         job = self._require_job(training, job_id)
-        record = training_round(training, job.id, number) if number >= 0 else None
+        on_ledger = number
+        if job.chained:
+            on_ledger = job.training_round if number == job.sums else -1
+        record = training_round(training, job.id, on_ledger) if on_ledger >= 0 else None
         if record is None or record.model is None:
             raise OperatorRefusal(
                 f"the job has no model of training round {number}; to list them: lepton model list JOB"
             )
-        return job, record.model
+        return job, on_ledger, record.model
 
     def read(self, topic: str, arguments: dict[str, Any]) -> Any:
         """Read a topic from the ledger. Raises `OperatorRefusal` for an unknown topic or wrong arguments."""
@@ -344,7 +348,7 @@ class Backend:
                 for approval in job.approvals
             },
             "model": None if result is None else result.model.hex(),
-            "model_round": None if result is None else result.training_round,
+            "model_round": None if result is None else job.model_number(result.training_round),
             "model_path": None if path is None else str(path),
         }
 

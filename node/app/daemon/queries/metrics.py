@@ -29,7 +29,7 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
             continue
         entries.append(
             {
-                "training_round": number,
+                "training_round": job.model_number(number),
                 "is_complete": is_complete(job, number),
                 "together": mean,
                 "members": members,
@@ -60,10 +60,10 @@ def read_versions(
         record = training_round(training, job.id, number)
         if record is None or record.model is None:
             continue
-        evaluated, path = figures.get(number), path_of(number)
+        evaluated, path = figures.get(job.model_number(number)), path_of(number)
         entries.append(
             {
-                "training_round": number,
+                "training_round": job.model_number(number),
                 "model": record.model.hex(),
                 "is_result": job.result is not None and job.result.training_round == number,
                 "together": None if evaluated is None else evaluated["together"],

@@ -142,6 +142,10 @@ class JobView:
             return self.sums + (self.state is not JobState.DONE)
         return min(self.training_round, self.terms.rounds)
 
+    def model_number(self, training_round: int) -> int:
+        """What users call a round's model. A chained job's only one has its number of sums, which no timing changes."""
+        return self.sums if self.chained else training_round
+
     @property
     def exact(self) -> bool:
         """Whether rounds sum integers over all participants, and close unanimously."""
