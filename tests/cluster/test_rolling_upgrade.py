@@ -293,6 +293,8 @@ async def grow_trees(network: MixedNetwork):
     if not draft.exists():
         options = ("--label", "ill", "--model", "trees", "--out", draft)
         await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), *options)
+        # Otherwise the recipe would change with the vote.
+        draft.write_text(draft.read_text().replace("version = 2", "version = 1"))
     id_ = await network.propose("propose", draft, "--rounds", 2)
     await network.approve(id_, *ORGS)
     await network.finish(id_, *ORGS)
@@ -344,4 +346,5 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study_and
     after = await grow_trees(network)
 
     assert (before.chained, after.chained) == (False, True)
+    assert after.terms.recipe == before.terms.recipe
     assert (after.model, after.sums) == (before.model, before.training_round)
