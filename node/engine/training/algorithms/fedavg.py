@@ -123,18 +123,18 @@ class FedAvg(Algorithm):
                 file.seek(len(state.header))
                 if file.readinto(parameters) != len(parameters):
                     raise OSError(f"{previous} is truncated")
-        step, has_previous = optimizer and optimizer.next_step(), previous is not None and optimizer is None
-        sums = widened or total
+        step = None if optimizer is None else optimizer.next_step()
+        sums, has_previous = widened or total, previous is not None and optimizer is None
         parts = apply_in_parts(base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step)
         if optimizer is None and widened is None:
             return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
         # The header depends on the whole sum.
         for _ in parts:
             pass
-        digest, file = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
+        digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
         scales = b"" if widened is None else widened.next_levels()
         header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
-        return State(parameters, header, state.preprocessing, None, digest, file, scales), [parameters]
+        return State(parameters, header, state.preprocessing, None, digest, stored, scales), [parameters]
 
     def check_terms(self) -> None:
         if self.job.exact:
