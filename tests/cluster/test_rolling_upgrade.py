@@ -5,11 +5,9 @@ is at the same point at each upgrade on any machine.
 """
 
 import asyncio
-import compileall
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -26,12 +24,12 @@ from node.ledger.audit.query_record import read_query
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
-from tests.tools import ROOT, cheap_keys
+from tests.tools import ROOT, cheap_keys, previous_release
 from tests.tools.forking.client import LAUNCHER
+from tests.tools.previous_release import RELEASE_PROTOCOL, RELEASE_VERSION
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
-RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "05d26f6", "0.4.0", 3
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
 UPGRADES = (
     ("north", 2, Phase.COMMITTING),
@@ -55,16 +53,9 @@ ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 @pytest.fixture
 def release(tmp_path_factory) -> Path:
     """The folder with the previous release's `node` package."""
-    if shutil.which("git") is None:
-        pytest.skip(f"git is not installed, so release {RELEASE} is not available")
-    archive = subprocess.run(["git", "archive", RELEASE, "node"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"the git history of this copy does not contain release {RELEASE}")
-    folder = tmp_path_factory.mktemp("release")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
-    compileall.compile_dir(folder, quiet=2)
-    return folder
+    if (reason := previous_release.why_unavailable()) is not None:
+        pytest.skip(reason)
+    return previous_release.extract(tmp_path_factory.mktemp("release"), "node")
 
 
 @pytest.fixture
@@ -297,6 +288,19 @@ async def propose_to_the_previous_release(network: MixedNetwork, finished: str) 
     await network.finish(custom, PROPOSER, LAGGARD)
 
 
+async def grow_trees(network: MixedNetwork):
+    draft = network.site.root / "trees.toml"
+    if not draft.exists():
+        options = ("--label", "ill", "--model", "trees", "--out", draft)
+        await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), *options)
+        # Otherwise the recipe would change with the vote.
+        draft.write_text(draft.read_text().replace("version = 2", "version = 1"))
+    id_ = await network.propose("propose", draft, "--rounds", 2)
+    await network.approve(id_, *ORGS)
+    await network.finish(id_, *ORGS)
+    return network.job(id_)
+
+
 async def vote_without_the_laggard(network: MixedNetwork) -> None:
     site = network.site
     assert f"security fixes of 0.5.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
@@ -336,5 +340,11 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study_and
     await network.install(LAGGARD, old=True)
     await query_both_releases(network, results)
     await propose_to_the_previous_release(network, finished)
+    before = await grow_trees(network)
     await vote_without_the_laggard(network)
     await query_after_the_vote(network, results)
+    after = await grow_trees(network)
+
+    assert (before.chained, after.chained) == (False, True)
+    assert after.terms.recipe == before.terms.recipe
+    assert (after.model, after.sums) == (before.model, before.training_round)

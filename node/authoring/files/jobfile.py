@@ -1,6 +1,5 @@
 """`JobFile` declares the fields of a job file, and turns them into a proposal for the ledger."""
 
-import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, replace
@@ -24,9 +23,10 @@ from node.authoring.files.about_table import TOO_NEW, AboutTable
 from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
+from node.authoring.files.job_toml import read_toml
 from node.authoring.files.program_table import ProgramTable
 from node.base.codec import encode
-from node.base.config_files import parse_json, parse_toml, read_config
+from node.base.config_files import parse_json, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
@@ -61,9 +61,9 @@ from node.ledger.contracts.training import (
     why_not_aggregation,
     why_not_early_start,
 )
-from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE
+from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
-from node.ledger.contracts.training.exact_types import EXACT_SINCE
+from node.ledger.contracts.training.exact_types import CHAINED_SINCE, EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import direction_problem
@@ -344,8 +344,11 @@ class JobProposal:
         """The aggregation terms."""
         return self.options.aggregation
 
-    def call(self, protocol: int) -> tuple[str, bytes]:
-        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`."""
+    def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
+        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`.
+
+        Trees chain their sums where the protocol and `may_chain` allow it. That doesn't change the model.
+        """
         # Imported lazily: it loads NumPy.
         from node.learning.spec.preprocessing import declared_length
 
@@ -357,12 +360,15 @@ class JobProposal:
             raise JobFileError(TOO_NEW)
         if self.options.server_optimizer is not None and protocol < SERVER_OPTIMIZER_SINCE:
             raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
+        if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:
+            raise JobFileError("bits = 16 needs protocol version 4; to adopt it, run: lepton network upgrade")
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
                 raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
             exact = replace(exact_options(self.terms.minimum), about=self.options.about)
-            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX)
+            chained = may_chain and recipe.family.sums_histograms and protocol >= CHAINED_SINCE
+            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX, chained=chained)
             return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
             raise JobFileError(
@@ -484,16 +490,3 @@ def check_document(file: Path, job: Any) -> dict[str, Any]:
         # "adam" is AdamW, and the only spelling that older members accept in a recipe.
         training["optimiser"] = "adam"
     return dict(job)
-
-
-def read_toml(text: str) -> dict[str, Any]:
-    """Parse a job in TOML. Raises `OversizedError` and `ValueError`, also for values that JSON cannot represent."""
-
-    def refuse(value: Any) -> None:
-        raise ValueError(f"put {value} in quotes: job files don't support dates or times")
-
-    job: dict[str, Any] = json.loads(json.dumps(parse_toml(text), default=refuse))
-    recipe = job.get("recipe")
-    if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
-        recipe["training"].setdefault("batch_rows", None)
-    return job

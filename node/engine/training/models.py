@@ -14,6 +14,7 @@ from itertools import chain
 from pathlib import Path
 
 from node.base.types import Digest
+from node.core.averaging.round_plan import LOST_RULE
 from node.core.averaging.sum import Buffer, Layout, RuleError
 from node.engine.exchange import File, Watch
 from node.engine.training.access import is_intermediate
@@ -24,6 +25,7 @@ from node.engine.training.optimizer_states import stored_state
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step, model_download
+from node.engine.training.write_behind import BEHIND_BYTES_MIN, PendingWrite
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
@@ -32,8 +34,12 @@ from node.ml.ports import LearnerError
 POLL_S = 0.1
 
 
-class StateLostError(LearnerError):
-    """This member's copy of an exact job's state is missing or damaged, as after a restore from a backup."""
+class LeaveError(LearnerError):
+    """This member must leave an exact job. It publishes only `rule`."""
+
+    def __init__(self, reason: str, rule: str) -> None:
+        super().__init__(reason)
+        self.rule = rule
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +48,8 @@ class Model:
 
     digest: Digest
     state: State
+    write: PendingWrite | None = None
+    """None if the file was synced before this object existed. Otherwise, await it before reporting the digest."""
 
 
 class Models:
@@ -76,7 +84,8 @@ class Models:
         return model, self._services.algorithm(job).layout(model.state)
 
     def _has(self, job: Digest, digest: Digest) -> bool:
-        return job in self.latest and self.latest[job].digest == digest
+        model = self.latest.get(job)
+        return model is not None and model.digest == digest and not (model.write and model.write.has_failed)
 
     async def history(self, step: Step, base: Model) -> Path | None:
         """What `advance` needs of earlier rounds: the server optimizer's state, or the model before the base."""
@@ -161,7 +170,7 @@ class Models:
         file = self._services.store.state(algorithm.job.id, training_round)
         if file is None or file_digest(file) != digest:
             why = f"This member has no state of its own that matches the ledger's after round {training_round}."
-            raise StateLostError(why)
+            raise LeaveError(why, LOST_RULE)
         return Model(digest, algorithm.open(file))
 
     def _open(self, algorithm: Algorithm, first: TrainingRound, digest: Digest, file: bytes) -> Model:
@@ -175,10 +184,20 @@ class Models:
         return Model(digest, state)
 
     def write(self, job: JobView, training_round: int, state: State, parts: Iterable[Buffer] | None = None) -> Model:
-        """Store a state that this member computes. `parts` are those of `advance_in_parts`. Blocking."""
+        """Store a state that this member computes. Blocking.
+
+        `parts` are those of `advance_in_parts`. With them, a large model may still be on its way to the disk.
+        """
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
+        if job.chained and training_round and state.ending is None:
+            store.sums_log(job.id, training_round + 1).create()
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
-        return Model(write(job.id, training_round, chain([state.header], body)), replace(state, optimizer=None))
+        file, kept = chain([state.header], body), replace(state, optimizer=None)
+        if parts is None or job.exact or len(state.body) < BEHIND_BYTES_MIN:
+            return Model(write(job.id, training_round, file), kept)
+        is_read_again = self._services.algorithm(job).uses_previous_state
+        pending = store.begin_model(job.id, training_round, file, cached=is_read_again)
+        return Model(pending.digest, kept, pending)

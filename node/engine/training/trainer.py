@@ -6,13 +6,14 @@ from typing import Final
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
+from node.core.averaging.round_plan import EGRESS_RULE, PERMISSION_RULE
 from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
 from node.engine.training.algorithms.interface import State
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.loading import Loader
-from node.engine.training.models import Models
+from node.engine.training.models import LeaveError, Model, Models
 from node.engine.training.report import Report
 from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
@@ -71,6 +72,14 @@ class Trainer:
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
         return TrainOutcome(encoded.update.root, encoded.peak_exponent, encoded.clipped, metric)
 
+    def permitted_site(self, step: Step) -> LocalSite:
+        """The site for one more contribution. Raises `LeaveError` unless this member may still make one."""
+        if (why := self._rows.why_not(step.job)) is not None:
+            raise LeaveError(why, PERMISSION_RULE)
+        if (why := self._services.egress.why_not(step.job)) is not None:
+            raise LeaveError(why, EGRESS_RULE)
+        return self._site(step)
+
     async def evaluate_result(self, step: Step) -> None:
         """Store the metrics of an exact job's last state before the job is done. A failure is only logged."""
         job, services = step.job, self._services
@@ -89,6 +98,8 @@ class Trainer:
         if statistics is None:
             site = self._site(step)
             statistics = SaltedStatistics(site.seed, await algorithm.summarize(site))
+            if step.job.chained:
+                await asyncio.to_thread(self._services.store.sums_log(step.job.id, 1).create)
             await asyncio.to_thread(self._services.store.write_statistics, step.job.id, statistics)
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
@@ -104,6 +115,7 @@ class Trainer:
         if any(type(weight) is not int or weight < 1 for weight in weights) or sum(weights) > WEIGHT_SUM_MAX:
             raise LearnerError(f"weights must be positive integers that sum to at most {WEIGHT_SUM_MAX}, got {weights}")
         contribution = await self._contribute_with_retries(base.state, site)
+        await self._until_synced(step, base)
         weight = algorithm.weight(self._services.org)
         async with Heartbeat("storing its update", step.watch, self._services.clock):
             own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
@@ -148,7 +160,14 @@ class Trainer:
         evaluation = await self._services.algorithm(job).evaluate(model.state, site)
         if evaluation is not None:
             await site.record_metrics(evaluation)
+        await self._until_synced(step, model)
         return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, self._services.algorithm(job).published_score(evaluation))
+
+    async def _until_synced(self, step: Step, base: Model) -> None:
+        """A commitment names its base, and so reports that this member has that model on disk."""
+        if base.write is not None:
+            async with Heartbeat("storing the model", step.watch, self._services.clock):
+                await base.write.synced()
 
     def _site(self, step: Step) -> LocalSite:
         seed = self._services.entropy.bytes(SEED_BYTES)
