@@ -117,7 +117,7 @@ class Reader:
 def test_three_organisations_found_a_network_as_the_manual_says(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "west", "witness"))
     try:
-        assert Reader(site).type_page(ROOT / "docs" / "start.md") >= 15
+        assert Reader(site).type_page(ROOT / "docs" / "founding.md") >= 15
         statuses = asyncio.run(site.statuses())
     finally:
         site.stop()
