@@ -220,7 +220,7 @@ class Learning(_Strict):
 
     memory_mb: Annotated[int, Field(ge=500)] | None = None
     """The combined memory limit of each job's processes; their libraries take about 300 MB. See
-    docs/programs.md#memory-limits."""
+    docs/outputs.md#memory-limits."""
     outputs_mb: Annotated[int, Field(ge=1)] = QUOTA_MB
     """The quota of each job's output folder, by default 10 GiB. See docs/outputs.md#quota."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
