@@ -53,7 +53,7 @@ class QueryFailed(ExplainedError):
 
 
 class QueryBlocked(QueryFailed):
-    """A disclosure rule stopped a query; `rule` is its name. See docs/statistics.md#disclosure-rules."""
+    """A disclosure rule stopped a query; `rule` is its name. See docs/disclosure.md#the-rules."""
 
     def __init__(self, query: str, rule: str, advice: str) -> None:
         super().__init__(query, f"query {query[:8]} was blocked by the rule {rule}: {advice}")

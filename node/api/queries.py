@@ -50,7 +50,10 @@ class Queries(ABC):
         dry_run: bool = False,
         again: bool = False,
     ) -> StatsResult:
-        """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares."""
+        """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares.
+
+        In `json`, an infinite SMD is null, with `smd_infinite`.
+        """
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
         def build(plan: Plan) -> Table1:
@@ -137,7 +140,7 @@ class Queries(ABC):
         dry_run: bool = False,
         again: bool = False,
     ) -> StatsResult:
-        """Fit a generalized linear model. Check `json["converged"]`.
+        """Fit a generalized linear model. Check `json["converged"]`; `diverging` lists the infinite coefficients.
 
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
@@ -147,7 +150,8 @@ class Queries(ABC):
             ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
             contrasts: Linear combinations of coefficients to estimate, such as `armb - armc`.
             anova: Whether to test each term as a whole.
-            meta_analysis: Whether to fit the model at each site too, and pool those estimates.
+            meta_analysis: Whether to fit the model at each site too, and pool those estimates. `json` then has
+                `meta_analysis` and `site_estimates`, and `terms` remains the single fit.
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
@@ -193,7 +197,8 @@ class Queries(ABC):
             event: The column with the status at that time.
             by: The column whose levels each get a curve.
             event_level: The level of `event` that is an event. By default, the second of two.
-            at: The times at which to state the curves, in `json["at"]`.
+            at: The times at which to state the curves, in `json["at"]`. A guarded study gives
+                `approximate_at_risk` there, instead of counts.
             competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
                 show. Only for exact studies and local files.
             censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.

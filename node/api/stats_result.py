@@ -30,7 +30,11 @@ class StatsResult:
 
     @property
     def json(self) -> dict[str, Any]:
-        """The document that the command prints with `--json`."""
+        """The document that the command prints with `--json`. Hidden counts are null.
+
+        `trimmed`, `dropped`, `uninformative` and `has_empty_site` say whether some site left out rows of the cohort.
+        In an exact study, `exclusions` counts the rows by reason. In a private one, `private` has the cost.
+        """
         return self.report.json
 
     def text(self, width: int = 100) -> str:
@@ -42,7 +46,11 @@ class StatsResult:
         return output.render(self.report, "html").decode() if self._page is None else self._page()
 
     def save(self, path: Path | str) -> None:
-        """Write or replace a file, in the format of its suffix: .csv, .xlsx, .svg, .html, .txt or .json."""
+        """Write or replace a file, in the format of its suffix: .csv, .xlsx, .svg, .html, .txt or .json.
+
+        A CSV file is one rectangle: the facts are extra columns, and a `Table` column separates several tables. It
+        lacks a model's covariance matrix, which an Excel file has as a sheet.
+        """
         path = Path(path)
         require_savable(path)
         output.save(self.report, path, page=self.html() if output.format_of(path) == "html" else None)
