@@ -9,6 +9,7 @@ from node.api.model_files import excluded_tensors, local_tensors, read_model_fil
 from node.api.session import Session
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
+from node.base.extras import install_extra
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.modelfile import family_of_model
 
@@ -29,7 +30,7 @@ def require_onnx() -> None:
     """Raise `InvalidArgument` unless the `onnx` extra is installed."""
     if not all(map(find_spec, ("onnx", "onnxscript"))):
         raise InvalidArgument(
-            "ONNX export needs the packages onnx and onnxscript; install them with: pip install '.[onnx]'"
+            f"ONNX export needs the packages onnx and onnxscript; install them with: {install_extra('onnx')}"
         )
 
 

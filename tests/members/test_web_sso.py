@@ -358,7 +358,7 @@ async def test_a_wrong_set_up_is_explained(provider, monkeypatch):
         secret.unlink()
         assert "check client_secret_file" in await error()
         monkeypatch.setitem(sys.modules, "authlib.integrations.starlette_client", None)
-        assert "pip install '.[oidc]'" in await error()
+        assert "pip install 'Authlib>=" in await error()
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,9 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
-MISSING_EXTRA = "single sign-on needs Authlib. Install the extra: pip install '.[oidc]'"
+from node.base.extras import install_extra
+
+MISSING_EXTRA = f"single sign-on needs Authlib. Install it: {install_extra('oidc')}"
 PROFILE_CLAIMS = frozenset(
     {"email", "name", "given_name", "middle_name", "family_name", "nickname", "preferred_username", "phone_number"}
 )

@@ -15,6 +15,7 @@ from node.authoring.drafts.flower_requirements import advice_for_missing, requir
 from node.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
+from node.base.extras import install_extra
 from node.base.file_limits import OversizedError
 from node.learning.flower.app import APP_FOLDER, DEPLOYMENT, REQUIREMENT, SETTINGS_FILE, Config, FlowerError
 from node.learning.spec.recipe import FILES_VARIABLE
@@ -82,7 +83,7 @@ def draft_flower(
     try:
         require_installed(pack(SINGLE_FILE, {SINGLE_FILE: "", "requirements.txt": REQUIREMENT}))
     except RequirementError as error:
-        raise FlowerError(f"Flower apps need {REQUIREMENT}. Install the extra: pip install '.[flower]'") from error
+        raise FlowerError(f"Flower apps need {REQUIREMENT}. Install it: {install_extra('flower')}") from error
     dependencies = project.get("dependencies", [])
     requirements, changes = requirements_for(dependencies, sources, request["client_app"])
     with tempfile.TemporaryDirectory(prefix="lepton-flower-") as scratch:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.base.extras import install_extra
 from node.edge.databases.errors import DatabaseError
 
 if TYPE_CHECKING:
@@ -108,7 +109,7 @@ def sqlite_file(url: str, folder: Path) -> Path | None:
 def _engine(database: Database) -> "Engine":
     is_postgresql = database.url.startswith("postgres")
     is_mysql = database.url.startswith(MYSQL_DIALECTS)
-    install = f"pip install '.[{'postgresql' if is_postgresql else 'mysql' if is_mysql else 'sql'}]'"
+    install = install_extra("postgresql" if is_postgresql else "mysql" if is_mysql else "sql")
     try:
         from sqlalchemy import NullPool, create_engine, exc
     except ImportError:

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import fsspec
 
+from node.base.extras import install_extra
 from node.edge.vault.errors import VaultError
 from node.edge.vault.locations import redact, scrub
 
@@ -39,7 +40,7 @@ class RemoteStore:
         try:
             backend = fsspec.get_filesystem_class(re.split("::|://", url)[0])
         except ImportError as error:
-            advice = "install Lepton with its s3 extra" if url.startswith("s3") else str(error)
+            advice = install_extra("s3") if url.startswith("s3") else str(error)
             raise VaultError(f"{redact(url)} needs more packages: {advice}") from None
         except ValueError as error:
             raise VaultError(f"{redact(url)} is not a valid storage location: {scrub(str(error), url)}") from None

@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.extras import install_extra
 from node.base.file_limits import CELLS, require_row_size, require_shape
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.encoding import ENCODING_ADVICE, decode_undeclared
@@ -66,7 +67,7 @@ class StatisticalFile:
         except ImportError as error:
             raise TableError(
                 f"{source.name} is in {STATISTICAL_KINDS[source.kind]} format, which needs pyreadstat. "
-                "Install the extra: pip install '.[readstat]'"
+                f"Install it: {install_extra('readstat')}"
             ) from error
         self._source = source
         self.kind = source.kind

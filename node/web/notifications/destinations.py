@@ -11,6 +11,7 @@ from node.app.folder.notification_settings import Notifications
 from node.app.folder.settings import SettingsError
 from node.base.config_files import read_config_text
 from node.base.errors import EXPLAINED
+from node.base.extras import install_extra
 from node.edge.storage import is_exposed
 
 
@@ -55,7 +56,7 @@ def _send(url: str, title: str, body: str) -> str:
     try:
         import apprise
     except ImportError:
-        return "Apprise is not installed: install Lepton with the extra `notifications`"
+        return f"Apprise is not installed. Install it: {install_extra('notifications')}"
     sender = apprise.Apprise(asset=apprise.AppriseAsset(app_id="Lepton", app_desc="Lepton", async_mode=False))
     if not sender.add(url):
         return "it is not a valid Apprise URL"

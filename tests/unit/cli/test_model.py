@@ -59,4 +59,4 @@ def test_without_the_package_onnx_the_export_says_how_to_get_it(tmp_path):
     done = subprocess.run([sys.executable, "-c", without], capture_output=True, text=True, check=False)
 
     assert done.returncode == 1
-    assert "[onnx]" in done.stderr
+    assert "'onnxscript>=" in done.stderr

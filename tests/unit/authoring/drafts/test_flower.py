@@ -17,7 +17,7 @@ APP = Path(__file__).parents[3] / "flower" / "apps" / "pytorch"
 
 @pytest.mark.skipif(find_spec("flwr") is not None, reason="Flower is installed")
 def test_the_missing_extra_is_named(tmp_path):
-    with pytest.raises(FlowerError, match=r"pip install '\.\[flower\]'"):
+    with pytest.raises(FlowerError, match="pip install 'flwr>="):
         draft_flower(APP, tmp_path / "job.toml")
 
     assert not list(tmp_path.iterdir())

@@ -2,6 +2,7 @@
 
 import datetime
 import os
+import re
 import sqlite3
 import sys
 from contextlib import closing
@@ -12,6 +13,7 @@ import pyarrow as pa
 import pytest
 from sqlalchemy.exc import DBAPIError
 
+from node.base.extras import install_extra
 from node.edge.databases import Cancellation, Database, DatabaseError, check_connection
 from node.edge.databases.connection import connect
 from node.edge.databases.snapshot import take_snapshot
@@ -145,7 +147,7 @@ def test_bad_url_is_explained_and_creates_nothing(tmp_path, monkeypatch, url, me
 def test_missing_extra_is_named(tmp_path, monkeypatch, module, url, extra):
     monkeypatch.setitem(sys.modules, module, None)
 
-    with pytest.raises(DatabaseError, match=rf"pip install '\.\[{extra}\]'"):
+    with pytest.raises(DatabaseError, match=re.escape(install_extra(extra))):
         table_of(Database("clinic", url, None, tmp_path), "SELECT 1 AS a")
 
 
