@@ -364,6 +364,7 @@ class Data:
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
+        vault.require_exportable(selected)
         await self._session.require_record("data-exported", **trail_fields(selected), to=to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))

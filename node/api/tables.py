@@ -83,6 +83,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
         raise InvalidArgument(f"there is no file {table}, and {error}") from error
     if stored.kind not in TABLE_KINDS.values():
         raise InvalidArgument(f"{table} is not a table: its kind is {stored.kind}")
+    vault.require_usable(stored)
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 

@@ -332,6 +332,9 @@ async def test_nothing_of_an_earlier_version_is_served_although_the_ledger_lacks
         async with owner(m2) as member:
             with pytest.raises(ExplainedError, match="were excluded"):
                 await member.data.extract("rows", tmp_path / "out", version=1)
+            with pytest.raises(ExplainedError, match="were excluded"):
+                await member.data.convert("rows", out=tmp_path / "out.csv", version=1)
+            assert not any("data-exported" in path.read_text() for path in AuditTrail(m2.folder).files())
             repeated = await member.data.exclude("rows", column="id", ids=[3])
         assert (repeated.version, repeated.rows, repeated.is_pending) == (2, 0, False)
         await cluster.until_height(repeated.outcome.height)

@@ -341,8 +341,13 @@ class Vault:
     def extract(self, version: Version, folder: Path, progress: Progress = lambda count: None) -> list[Path]:
         """Write the version's decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`.
 
-        Raises `VaultError` if the data was granted for an operation other than download.
+        Also raises what `require_exportable` does.
         """
+        self.require_exportable(version)
+        return self._reader(version).extract(folder, progress)
+
+    def require_exportable(self, version: Version) -> None:
+        """Raise `VersionRetired`, or `VaultError` if the data was granted for an operation other than download."""
         if version.received is not None and version.received.operation not in ("", DOWNLOAD):
             raise VaultError(
                 f"cannot export {version.data}: it was fetched for the operation {version.received.operation}. "
@@ -350,7 +355,6 @@ class Vault:
                 "use lepton data fetch to fetch it with --basis REQUEST_ID"
             )
         self.require_usable(version)
-        return self._reader(version).extract(folder, progress)
 
     def remove(self, version: Version) -> OrphanCleanup:
         """Delete a version with its record, key and chunks.
