@@ -472,7 +472,7 @@ def write_settings(root: Path, settings: Settings) -> None:
     # A JSON string is also a valid TOML string, with quotes and backslashes escaped.
     lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in plain.items()]
     Folder(root).settings.write_text(
-        "# The daemon reads this file at startup. See Lepton's docs/settings.md for all settings.\n"
+        "# The daemon reads this file at startup. See Lepton's docs/reference/node-toml.md for all settings.\n"
         + "\n".join(lines)
         + "\n",
         "utf-8",
