@@ -1,4 +1,4 @@
-"""The limits on the files that users give to Lepton. docs/file-limits.md lists them."""
+"""The limits on the files that users give to Lepton. docs/limits.md and docs/internals/file-limits.md list them."""
 
 from dataclasses import dataclass
 from typing import Final
