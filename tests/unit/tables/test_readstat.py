@@ -311,7 +311,7 @@ def test_missing_extra_says_what_to_install(write, monkeypatch):
     path = write("rows.dta", {"a": [1]})
     monkeypatch.setitem(sys.modules, "pyreadstat", None)
 
-    with pytest.raises(TableError, match=r"Stata format, which needs pyreadstat.*\[readstat\]"):
+    with pytest.raises(TableError, match=r"Stata format, which needs pyreadstat.*pip install 'pyreadstat>="):
         read(path)
 
 
