@@ -28,6 +28,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
     "Get started": {
         "spawn": ("spawn", "Run a federated learning demo on this machine."),
         "simulate": ("simulate", "Debug and tune a job on this machine, without daemons."),
+        "practice": (None, "Get example data, and practise on a network on this machine."),
         "init": ("member", "Create a member's folder with new keys and settings."),
         "network": (None, "Found or join a network, and vote on its membership."),
         "run": ("member", "Run this member's daemon until Ctrl-C or SIGTERM."),

@@ -43,6 +43,18 @@ class SiteData:
     """Selects its validation rows."""
 
 
+@dataclass(frozen=True, slots=True)
+class Division:
+    """How to divide a table: by a column, or else among a number of sites. `simulate` documents the fields."""
+
+    split_by: str | None
+    sites: int | None
+    read_as: tuple[str, ...] = ()
+    skew: float | None = None
+    label: str | None = None
+    seed: int = 0
+
+
 def sites_of(
     request: Request, recipe: Recipe | None, note: Callable[[str], None], *, partitions_itself: bool
 ) -> list[SiteData]:
@@ -63,7 +75,8 @@ def sites_of(
         if not partitions_itself:
             note("Without --data, all sites run the same code on the same data.")
     elif count or request.split_by:
-        data = _divide(request, data[0][1], recipe, note)
+        division = Division(request.split_by, count, read_as, request.skew, request.label, request.seed)
+        data = divide(division, data[0][1], Path(tempfile.mkdtemp()), recipe, note)
         # The parts are written as they were read.
         read_as = tuple(hint for hint in read_as if hint.startswith("real="))
     if len(data) > PARTICIPANTS_MAX:
@@ -73,7 +86,7 @@ def sites_of(
         raise SimulationError("give --split-key a member's held-out.key, once for each site and in the same order")
     # With one key, a row is a validation row however the table is divided.
     keys = keys or [hashlib.sha256(f"simulation {request.seed}".encode()).digest()] * len(data)
-    sites = sorted(zip(_names(data), data, keys, strict=True))
+    sites = sorted(zip(site_names(data), data, keys, strict=True))
     return [SiteData(name, path.resolve(), read_as, key) for name, (_, path), key in sites]
 
 
@@ -94,7 +107,7 @@ def _as_names(texts: Sequence[str]) -> list[str] | None:
     return names if all(map(is_org_id, names)) and len(set(names)) == len(names) else None
 
 
-def _names(data: Sequence[tuple[str, Path]]) -> list[str]:
+def site_names(data: Sequence[tuple[str, Path]]) -> list[str]:
     """The given names. Other sites are named after their files or folders, or else numbered."""
     paths = [path.absolute() for _, path in data]
     defaults = _as_names([path.stem for path in paths]) or _as_names([path.parent.name for path in paths])
@@ -105,32 +118,34 @@ def _names(data: Sequence[tuple[str, Path]]) -> list[str]:
     return names
 
 
-def _divide(request: Request, path: Path, recipe: Recipe | None, note: Callable[[str], None]) -> list[tuple[str, Path]]:
+def divide(
+    division: Division, path: Path, folder: Path, recipe: Recipe | None, note: Callable[[str], None]
+) -> list[tuple[str, Path]]:
+    """Write each site's rows to a file in `folder`. Returns the sites' names and files. Raises `ExplainedError`."""
     if path.is_dir() or path.suffix.lower() not in TABLE_KINDS:
         raise SimulationError(f"cannot divide {path}, which is not a table; give --data once for each site")
-    table = read_table(path, request.read_as, recipe)
+    table = read_table(path, division.read_as, recipe)
     if not len(table):
         raise SimulationError(f"{path} has no rows")
-    if request.split_by:
-        values = list(map(fold, _column(table, request.split_by, path)))
+    if division.split_by:
+        values = list(map(fold, _column(table, division.split_by, path)))
         if empty := values.count(""):
-            raise SimulationError(f"{request.split_by} is missing in {empty:,} rows of {path}; fill in or remove them")
+            raise SimulationError(f"{division.split_by} is missing in {empty:,} rows of {path}; fill in or remove them")
         distinct, places = np.unique(values, return_inverse=True)
         if len(distinct) > PARTICIPANTS_MAX:
-            raise SimulationError(f"{request.split_by} has {len(distinct):,} values, but a job has at most 64 sites")
+            raise SimulationError(f"{division.split_by} has {len(distinct):,} values, but a job has at most 64 sites")
         if (names := _as_names(distinct.tolist())) is None:
             names = _numbered(len(distinct))
             note(", ".join(f"{name} is {value}" for name, value in zip(names, distinct, strict=True)))
     else:
-        assert request.sites is not None
-        names, label = _numbered(request.sites), request.label or _label_of(recipe)
-        if request.skew and not label:
+        assert division.sites is not None
+        names, label = _numbered(division.sites), division.label or _label_of(recipe)
+        if division.skew and not label:
             raise SimulationError("--skew needs the column with the labels; name it with --label")
         if len(table) < len(names):
             raise SimulationError(f"{path} has only {len(table)} rows, too few for {len(names)} sites")
         classes = _classes(_column(table, label, path)) if label else np.zeros(len(table), np.int64)
-        places = assign_sites(classes, len(names), request.skew, request.seed)
-    folder = Path(tempfile.mkdtemp())
+        places = assign_sites(classes, len(names), division.skew, division.seed)
     parts = [(name, folder / f"{name}{writable_suffix(path.suffix)}") for name in names]
     for at, (_, part) in enumerate(parts):
         write_table(table.filter(pa.array(places == at)), part)
