@@ -1,0 +1,98 @@
+"""The tutorials' commands work in an empty folder, and print what the pages show.
+
+The tutorial without commands is in tests/browser/data_protection.py.
+"""
+
+import asyncio
+import csv
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+import torch
+
+from node.local.practice import stop_network
+from tests.tools.manual import ROOT
+from tests.tools.manual.reader import Reader
+from tests.tools.manual.transcript import Transcript
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+TUTORIALS = ROOT / "docs" / "tutorials"
+
+
+@pytest.fixture
+def follow(tmp_path, tools):
+    """Types a tutorial that starts and stops the practice network `demo`."""
+    demo = tmp_path / "demo"
+
+    def typed(page, transcript):
+        Reader(tools.Site(tmp_path, ()), transcript).type_page(TUTORIALS / page)
+        logs = {log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")}
+        assert len(logs) == 4
+        tools.assert_clean(logs)
+
+    yield typed
+    if (demo / "genesis.json").exists():
+        assert asyncio.run(stop_network(demo)) == []
+
+
+def test_table(follow, tmp_path):
+    # Members choose their validation rows secretly, and with them the best round.
+    follow("table.md", Transcript(tolerance=0.04, varying="^Saved to"))
+
+    with (tmp_path / "predicted.csv").open() as file:
+        hits = [(float(row["disease_probability"]) > 0.5) == (row["disease"] == "1") for row in csv.DictReader(file)]
+    assert len(hits) == 646
+    assert sum(hits) / len(hits) > 0.7
+
+
+@pytest.mark.usefixtures("forked_programs")
+def test_script(follow, tmp_path):
+    # A script gets new seeds in each run.
+    follow("script.md", Transcript(tolerance=0.04, varying="^Result: the model of round"))
+
+    model = torch.nn.Linear(2, 1)
+    model.load_state_dict(torch.load(tmp_path / "model.pt"))
+    assert 0.01 < model(torch.tensor([1.2, 0.0])).sigmoid() < 0.15, "about one loan in twenty defaults"
+
+
+def test_study(follow, tmp_path):
+    follow("study.md", Transcript())
+
+    shown = TUTORIALS / "images" / "odds.svg"
+    if os.environ.get("LEPTON_RECORD"):
+        shutil.copyfile(tmp_path / "odds.svg", shown)
+    assert (tmp_path / "odds.svg").read_text() == shown.read_text(), "to update it, set LEPTON_RECORD=1"
+
+
+def test_network(tmp_path, tools):
+    site = tools.Site(tmp_path, ("east", "north", "south", "west"))
+    try:
+        Reader(site).type_page(TUTORIALS / "network.md")
+        statuses = asyncio.run(site.statuses())
+    finally:
+        site.stop()
+
+    assert {len(status["peers"]) for status in statuses.values()} == {3}
+    tools.assert_clean(site.logs())
+
+
+def test_a_practice_network_takes_a_file_or_folder_for_each_member(tmp_path, tools):
+    (file := tmp_path / "North Clinic.npz").write_bytes(b"north's")
+    (folder := tmp_path / "south").mkdir()
+    (folder / "scan.txt").write_text("south's")
+    demo = tmp_path / "demo"
+
+    started = tools.lepton("practice", "start", demo, "--data", file, "--data", folder)
+    try:
+        daemons = tools.Site(demo, ()).daemons()
+        paths = [Path(*line.strip().split(", with ")) for line in started.stdout.splitlines()[1:-1]]
+    finally:
+        stopped = tools.lepton("practice", "stop", demo)
+
+    assert [paths[0].read_text(), (paths[1] / "scan.txt").read_text()] == ["north's", "south's"]
+    assert stopped.stdout == "Stopped north-clinic, south.\n"
+    assert (len(daemons), tools.alive(daemons)) == (2, [])
+    assert tools.lepton("practice", "stop", demo).stdout == "No member was running.\n"
