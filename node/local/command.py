@@ -241,6 +241,7 @@ def print_member_commands(console: Console, cluster: ProcessCluster) -> None:
     print_line(console, "The members keep running after this command exits. To inspect them, run:")
     for org in cluster.orgs:
         print_line(console, f"  {lepton} --dir {cluster.folder(org)} status")
+    print_line(console, f"To stop them all, run: {lepton} practice stop {shlex.quote(str(cluster.root))}")
     print_line(console, "To stop a member, send SIGTERM to the pid in its status. To restart it, run:")
     print_line(console, f"  {lepton} --dir {cluster.folder(cluster.orgs[0])} run")
 
