@@ -16,9 +16,13 @@ def page() -> Iterator[str]:
     root = get_command(lepton)
     yield "# Commands"
     yield (
-        "Every command has `--help`, and exits with 0 only on success. With `--json`, it prints one document, or\n"
-        '`{"error": …}` if it has no result. Any unique prefix of an id works. Unbounded lists, such as jobs and\n'
-        "requests, show the newest 200 entries; look up older ones by id."
+        "Every command has `--help`, and exits with 0 only on success. Most have the flag `--json`, as their tables\n"
+        'show: they then print one document, or `{"error": …}` if they have no result. In\n'
+        f"{' and '.join(_writing_json(root, 'lepton'))}, `--json` names a file instead."
+    )
+    yield (
+        "Any unique prefix of an id works. Unbounded lists, such as jobs and requests, show the newest 200 entries;\n"
+        "look up older ones by id."
     )
     yield table(("command", "purpose"), _summaries(root, "lepton"))
     yield "These options go before the command:"
@@ -50,6 +54,14 @@ def _example(paragraph: str) -> str:
 def _subcommands(command: Any) -> list[tuple[str, Any]]:
     names = command.list_commands(None) if hasattr(command, "list_commands") else []
     return [(name, found) for name in names if not (found := command.get_command(None, name)).hidden]
+
+
+def _writing_json(command: Any, path: str) -> Iterator[str]:
+    """The commands whose `--json` takes a value."""
+    if any("--json" in parameter.opts and not parameter.is_flag for parameter in command.params):
+        yield f"`{path}`"
+    for name, subcommand in _subcommands(command):
+        yield from _writing_json(subcommand, f"{path} {name}")
 
 
 def _summaries(group: Any, path: str) -> Iterator[tuple[str, str]]:
