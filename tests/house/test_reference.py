@@ -1,6 +1,8 @@
 """The generated reference pages are current and complete, and the site's sources are prepared correctly."""
 
 import inspect
+import json
+from collections import Counter
 
 import pytest
 from pydantic import BaseModel, Field
@@ -74,16 +76,34 @@ def test_docstring_reference_to_a_missing_heading_is_an_error():
         markdown("See docs/privacy.md#nothing.")
 
 
-def test_readme_lists_every_page():
-    listed = {path for pages in site.navigation(ROOT).values() for path in pages.values()}
+def test_index_lists_every_page_once():
+    listed = Counter(path for pages in site.navigation(ROOT).values() for path in pages.values())
     pages = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/**/*.md") if path.parent.name != "internals"}
 
-    assert pages - listed == set()
+    assert {page for page in pages - {site.INDEX} if listed[page] != 1} == set()
+
+
+def test_site_navigation_follows_the_headings_of_the_index(tmp_path):
+    (tmp_path / "docs/internals").mkdir(parents=True)
+    (tmp_path / "docs/internals/sync.md").write_text("# Sync")
+    (tmp_path / site.INDEX).write_text(
+        "# Manual\n[Intro](a.md)\n## Guides\n### Train\n[A](a.md), [B](b/c.md)\n"
+        "## Reference\n[D](d.md)\n### Internals\n[E](../node/README.md)\n"
+    )
+
+    configuration = json.loads(site.prepare(tmp_path, tmp_path / "build").read_text())
+
+    assert configuration["nav"][2:] == [
+        {"Guides": [{"Train": [{"A": "docs/a.md"}, {"B": "docs/b/c.md"}]}]},
+        {"Reference": [{"D": "docs/d.md"}, {"Internals": [{"E": "node/README.md"}, "docs/internals/sync.md"]}]},
+    ]
 
 
 def test_site_shows_source_paths_as_text_and_keeps_broken_links(tmp_path):
     (tmp_path / "deploy").mkdir()
-    contents = "| **Internals** | [Home](README.md) |\n"
+    (tmp_path / "docs").mkdir()
+    (tmp_path / site.INDEX).write_text("# Manual")
+    contents = "[Home](README.md)\n"
     (tmp_path / "README.md").write_text(f"{contents}[files](deploy) [gone](gone.md)\n```sh run\n```\n")
 
     site.prepare(tmp_path, tmp_path / "build")

@@ -10,7 +10,8 @@ from typing import Any
 FENCE = re.compile(r"^```(\w+) (?:run|file=(\S+))$", re.MULTILINE)
 """The marks of blocks that the tests execute."""
 LINK = re.compile(r"(?<!!)\[([^\]]+)\]\((?!https?:|#)([^)#]+)(#[^)]*)?\)")
-SOURCES = ("README.md", "docs/**/*.md", "docs/**/*.png", "docs/**/*.svg", "docs/*.ipynb", "node/**/*.md")
+SOURCES = ("README.md", "SECURITY.md", "docs/**/*.md", "docs/**/*.png", "docs/**/*.svg", "docs/*.ipynb", "node/**/*.md")
+INDEX = "docs/index.md"
 STYLE = ".md-grid { max-width: 76rem; } .md-typeset td code { word-break: normal; }"
 """Makes room for the reference tables, and doesn't break the names in them."""
 
@@ -33,10 +34,15 @@ def prepare(root: Path, folder: Path) -> Path:
     return configuration
 
 
-def navigation(root: Path) -> dict[str, dict[str, str]]:
-    """The pages in the README's table of contents: by section, each title and path."""
-    rows = re.findall(r"^\| \*\*(.+?)\*\* \|(.*)$", (root / "README.md").read_text("utf-8"), re.MULTILINE)
-    return {section: {title: path for title, path, _ in LINK.findall(links)} for section, links in rows}
+def navigation(root: Path) -> dict[tuple[str, ...], dict[str, str]]:
+    """The pages that docs/index.md lists: by the headings above them, each title and path from `root`."""
+    _, *parts = re.split(r"^(##+) (.+)$", (root / INDEX).read_text("utf-8"), flags=re.MULTILINE)
+    sections = {}
+    headings: tuple[str, ...] = ()
+    for marks, heading, text in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
+        headings = (*headings[: len(marks) - 2], heading)
+        sections[headings] = {title: posixpath.normpath(f"docs/{path}") for title, path, _ in LINK.findall(text)}
+    return sections
 
 
 def _adapt(root: Path, name: str, names: set[str]) -> str:
@@ -52,11 +58,13 @@ def _adapt(root: Path, name: str, names: set[str]) -> str:
 
 
 def _configuration(root: Path) -> dict[str, Any]:
-    sections: dict[str, list[Any]] = {
-        section: [{title: path} for title, path in pages.items()] for section, pages in navigation(root).items()
-    }
-    # The architecture overview lists these, not the README.
-    sections["Internals"] += sorted(path.relative_to(root).as_posix() for path in root.glob("docs/internals/*.md"))
+    menus: dict[tuple[str, ...], list[Any]] = {(): [{"Overview": "README.md"}, {"Contents": INDEX}]}
+    for headings, pages in navigation(root).items():
+        menus[headings] = [{title: path} for title, path in pages.items()]
+        menus[headings[:-1]].append({headings[-1]: menus[headings]})
+        # The architecture overview lists these, not the index.
+        if headings[-1] == "Internals":
+            menus[headings] += sorted(path.relative_to(root).as_posix() for path in root.glob("docs/internals/*.md"))
     schemes = (("light", "default"), ("dark", "slate"))
     return {
         "site_name": "Lepton",
@@ -64,7 +72,7 @@ def _configuration(root: Path) -> dict[str, Any]:
         "site_dir": "site",
         "strict": True,
         "use_directory_urls": False,
-        "nav": [{"Overview": "README.md"}, *({section: pages} for section, pages in sections.items())],
+        "nav": menus[()],
         "not_in_nav": "/node/*/",
         "validation": dict.fromkeys(("omitted_files", "absolute_links", "unrecognized_links", "anchors"), "warn"),
         "extra_css": ["style.css"],
