@@ -2,7 +2,7 @@
 
 Final blocks must execute the same way forever, so a rule changes only in a new version: a contract checks
 `Context.protocol`, and a new method sets `Method.since`. A network starts at the version in its genesis and upgrades by
-vote (`membership.Upgrade`). `docs/operations.md` lists what each version changed.
+vote (`membership.Upgrade`). `docs/internals/protocol-versions.md` lists what each version changed.
 """
 
 from node.base.codec import decode, encode
