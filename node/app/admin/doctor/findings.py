@@ -21,6 +21,8 @@ from node.common.units import counted
 FREE_BYTES_LOW = 2 << 30
 FREE_BYTES_MIN = 200 << 20
 FREE_DAYS_LOW = 30
+FORECAST_BLOCKS_MIN = 1_000
+"""A shorter chain says nothing about growth: its database is mostly overhead, and its blocks may be one burst."""
 WRITE_MS_SLOW = 50.0
 """Slower writes delay blocks noticeably, because a block needs three synced writes in a row."""
 TLS_DAYS_LOW = 30
@@ -229,7 +231,8 @@ def disk(snapshot: Snapshot) -> Iterator[Finding]:
     disk = snapshot.disk
     free = f"{disk.free_bytes / 2**30:.1f} GiB free"
     per_block = disk.database_bytes / disk.blocks if disk.blocks else 0.0
-    days = disk.free_bytes / (per_block * disk.blocks_per_day) if per_block * disk.blocks_per_day else None
+    per_day = per_block * disk.blocks_per_day if disk.blocks >= FORECAST_BLOCKS_MIN else 0.0
+    days = disk.free_bytes / per_day if per_day else None
     growth = (
         f"; the database uses {disk.database_bytes / 2**20:.1f} MiB, {per_block:,.0f} bytes per block"
         if per_block

@@ -108,6 +108,12 @@ def test_what_to_type_names_the_members_folder():
     assert "start it: lepton --dir north run" in {found.advice for found in examine(seen)}
 
 
+def test_disk_growth_is_not_forecast_from_the_first_blocks():
+    new = disk(database_bytes=80_000, blocks=2, blocks_per_day=2_000_000.0)
+
+    assert {found.severity for found in examine(new)} == {Severity.OK}
+
+
 def test_a_job_may_use_much_memory():
     assert {found.severity for found in examine(daemon(memory_mb=4_000.0, is_training=True))} == {Severity.OK}
 
