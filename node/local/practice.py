@@ -9,7 +9,6 @@ from pathlib import Path
 import psutil
 import pyarrow as pa
 
-from node.app.folder.data_links import link_folder
 from node.app.folder.settings import Folder
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
@@ -49,12 +48,14 @@ async def start_network(root: Path, data: Mapping[str, Path]) -> dict[str, Path]
 
 
 def _place(data: Path, member: Path) -> Path:
-    """Link a folder, or copy a file under a name that is the same at every member."""
+    """Link a folder or copy a file, under a name that is the same at every member."""
     (member / "data").mkdir(exist_ok=True)
     if data.is_dir():
-        return Path(link_folder(member, data)[0])
-    placed = Path("data", "rows" + data.suffix)
-    shutil.copyfile(data, member / placed)
+        placed = Path("data", "files")
+        (member / placed).symlink_to(data.resolve())
+    else:
+        placed = Path("data", "rows" + data.suffix)
+        shutil.copyfile(data, member / placed)
     return placed
 
 

@@ -40,7 +40,7 @@ def follow(tmp_path, tools):
 
 def test_table(follow, tmp_path):
     # Members choose their validation rows secretly, and with them the best round.
-    follow("table.md", Transcript(tolerance=0.04, varying="^Saved to"))
+    follow("table.md", Transcript(tolerance=0.04, varying="^(round|Saved to)"))
 
     with (tmp_path / "predicted.csv").open() as file:
         hits = [(float(row["disease_probability"]) > 0.5) == (row["disease"] == "1") for row in csv.DictReader(file)]

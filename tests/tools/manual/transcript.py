@@ -1,7 +1,7 @@
 """Compares the output that a page shows with a command's real output.
 
 Shown lines must be the real ones, in order and without gaps. `...` stands for any text in a line, or alone for any
-lines. Spacing is ignored, and so are ids, ports, heights and sizes.
+lines. Spacing is ignored, and so are the digits of ids, ports, heights and sizes.
 """
 
 import re
@@ -36,7 +36,9 @@ class Transcript:
         """Replace each word that begins a shown id."""
 
         def real(word: re.Match[str]) -> str:
-            return next((real for shown, real in self.ids.items() if shown.startswith(word[0])), word[0])
+            return next(
+                (real[: len(word[0])] for shown, real in self.ids.items() if shown.startswith(word[0])), word[0]
+            )
 
         return re.sub(r"\b[0-9a-f]{4,64}\b", real, command)
 
@@ -61,7 +63,7 @@ class Transcript:
             if token.lastgroup in _ANYTHING:
                 pattern += _ANYTHING[token.lastgroup]
             else:
-                pattern += "([0-9a-f]{8,64})" if token.lastgroup == "id" else r"(\d+(?:\.\d+)?)"
+                pattern += f"([0-9a-f]{{{len(token[0])}}})" if token.lastgroup == "id" else r"(\d+(?:\.\d+)?)"
                 captured.append(token)
         if (match := re.fullmatch(pattern + re.escape(shown[end:]), real)) is None:
             return False

@@ -4,7 +4,7 @@ import pytest
 
 from tests.tools.manual.transcript import Transcript
 
-REAL = "Proposed job 0123456789012345.\naccepted at height 7\n\nauc   0.851\n646 rows\n"
+REAL = "Proposed job 01234567.\naccepted at height 7\n\nauc   0.851\n646 rows\n"
 
 
 @pytest.mark.parametrize(
@@ -19,7 +19,7 @@ REAL = "Proposed job 0123456789012345.\naccepted at height 7\n\nauc   0.851\n646
         ("Proposed job 3f9a3f9a.\nauc 0.851\n...", "auc 0.851"),
         ("...\n646 rows\n...\nauc 0.851", "auc 0.851"),
         ("...\nauc 0.851", "646 rows"),
-        ("", "Proposed job 0123456789012345."),
+        ("", "Proposed job 01234567."),
     ],
 )
 def test_the_first_difference_is_found(shown, difference):
@@ -35,4 +35,4 @@ def test_later_commands_get_the_real_id():
     transcript = Transcript()
     transcript.first_difference("Proposed job 3f9a3f9a.\n...", REAL)
 
-    assert transcript.with_real_ids("job watch 3f9a --name face") == "job watch 0123456789012345 --name face"
+    assert transcript.with_real_ids("job watch 3f9a --name face") == "job watch 0123 --name face"
