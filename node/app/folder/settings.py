@@ -220,7 +220,7 @@ class Learning(_Strict):
 
     memory_mb: Annotated[int, Field(ge=500)] | None = None
     """The combined memory limit of each job's processes; their libraries take about 300 MB. See
-    docs/programs.md#memory-limits."""
+    docs/outputs.md#memory-limits."""
     outputs_mb: Annotated[int, Field(ge=1)] = QUOTA_MB
     """The quota of each job's output folder, by default 10 GiB. See docs/outputs.md#quota."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
@@ -472,7 +472,7 @@ def write_settings(root: Path, settings: Settings) -> None:
     # A JSON string is also a valid TOML string, with quotes and backslashes escaped.
     lines = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in plain.items()]
     Folder(root).settings.write_text(
-        "# The daemon reads this file at startup. See Lepton's docs/settings.md for all settings.\n"
+        "# The daemon reads this file at startup. See Lepton's docs/reference/node-toml.md for all settings.\n"
         + "\n".join(lines)
         + "\n",
         "utf-8",
