@@ -146,8 +146,9 @@ class MemoryCarry:
     """Implements `Carry`. No simulated site is ever dropped."""
 
     due = b""
+    lost = 0
 
-    def keep(self, carry: bytes) -> None:
+    def keep(self, carry: bytes, clipped: Sequence[int]) -> None:
         self.due = carry
 
 
@@ -194,7 +195,7 @@ class SimulatedSite:
         # Nothing is secret here, and a run can be repeated.
         return hashlib.sha256(f"{self._seed}/{self.org}/{self.training_round}/{purpose}".encode()).digest()
 
-    async def carry(self) -> MemoryCarry:
+    async def carry(self, levels: bytes) -> MemoryCarry:
         return self._carry
 
     async def record_loss(self, loss: float) -> None:
@@ -207,4 +208,5 @@ class SimulatedSite:
         self.warnings.append(line)
 
     def warn(self, notes: Sequence[str]) -> None:
-        self.warnings += [f"round {self.training_round}: {note}" for note in notes]
+        lines = [f"round {self.training_round}: {note}" for note in notes]
+        self.warnings += [line for line in lines if line not in self.warnings]

@@ -98,8 +98,8 @@ class LocalSite:
     def secret(self, purpose: str) -> bytes:
         return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)
 
-    async def carry(self) -> StoredCarry:
-        carry = await asyncio.to_thread(StoredCarry, self.services.store, self.step.job, self.step.record)
+    async def carry(self, levels: bytes) -> StoredCarry:
+        carry = await asyncio.to_thread(StoredCarry, self.services.store, self.step.job, self.step.record, levels)
         carry.select(self.org, partial(training_round, view(self.services.state, CONTRACT), self.step.job.id))
         return carry
 

@@ -1,7 +1,7 @@
 """Rounds a secure job's weighted steps to 16 bits, and carries what doesn't fit over to the next round."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import numpy as np
@@ -17,6 +17,10 @@ CARRY: Final = np.dtype([("position", "<u4"), ("change", "<f4")])
 """A carry is a sequence of these records: the part of each clipped change that was not sent."""
 _SAMPLE_STRIDE: Final = 61
 """The rounding error is estimated from every so many values."""
+_ERROR_SHARE_MAX: Final = 0.5
+"""A tensor's change is drowned if the rounding error is more than this share of it."""
+_DROWNED_SHARE_MAX: Final = 0.1
+"""A few drowned values are normal, such as those of a bias before a normalization layer."""
 
 
 def with_carry(new: Float32s, carry: bytes) -> Float32s:
@@ -41,17 +45,23 @@ class Narrowed(Contribution):
         *,
         weight: int,
         secret: Callable[[str], bytes],
-        keep: Callable[[bytes], None],
-        log: Callable[[str], None],
+        keep: Callable[[bytes, Sequence[int]], None],
+        warn: Callable[[Sequence[str]], None],
+        is_last: bool = False,
     ) -> None:
-        """`secret` derives this update's key for a purpose. After the last block, `keep` gets the carry."""
+        """`secret` derives this update's key for a purpose. `is_last` says that no round follows.
+
+        After the last block, `keep` gets the carry and each tensor's number of clipped values, and `warn` any warnings.
+        """
         assert steps.is_weighted
         self.length = steps.length
-        self._steps, self._layout, self._scales, self._keep, self._log = steps, layout, scales, keep, log
+        self._steps, self._layout, self._scales, self._keep, self._warn = steps, layout, scales, keep, warn
+        self._weight, self._is_last = weight, is_last
         self._step = math.ldexp(1.0, scales.exponent - VALUE_BITS + 1) / weight
         self._rounding, self._clipping = Keystream(secret("rounding")), Keystream(secret("clipping"))
         self._carry: list[bytes] = []
-        self._squares = self._error_squares = 0.0
+        self._clipped = [0] * len(scales.levels)
+        self._changed, self._squares, self._error_squares = np.zeros((3, len(scales.levels)))
 
     def values(self, start: int, stop: int) -> Int32s:
         """[start, stop) must be one of the layout's blocks."""
@@ -65,32 +75,52 @@ class Narrowed(Contribution):
             part += steps[at]
             part >>= shift
             sample = steps[at][::_SAMPLE_STRIDE].astype(np.float64)
-            self._squares += float(np.square(sample).sum())
-            self._error_squares += float(np.square(sample - (part[::_SAMPLE_STRIDE] << shift)).sum())
+            self._changed[tensor] += np.count_nonzero(sample)
+            self._squares[tensor] += np.square(sample).sum()
+            self._error_squares[tensor] += np.square(sample - (part[::_SAMPLE_STRIDE] << shift)).sum()
             if max(-int(part.min()), int(part.max())) > self._scales.limit:
-                self._clip(part, steps[at], start + at.start, shift)
+                self._clipped[tensor] += self._clip(part, steps[at], start + at.start, shift)
         return values
 
     def finish(self) -> None:
-        carry, self._carry = b"".join(self._carry), []
-        self._keep(carry)
-        if self.clipped:
-            self._log(f"{self.clipped:,} values of the update exceed the 16-bit range; the next round sends the rest")
-        if self._error_squares > self._squares:
-            self._log(
-                "the update is smaller than the error of rounding it to 16 bits. That error shrinks in each of the "
-                f"first {LEVEL_MAX} rounds; to avoid it, lower max_update in the job's [aggregation] table"
-            )
+        carry, self._carry, self.clipped = b"".join(self._carry), [], sum(self._clipped)
+        self._keep(carry, self._clipped)
+        if notes := [*self._clipping_notes(), *self._rounding_notes()]:
+            self._warn(notes)
 
-    def _clip(self, values: Int32s, steps: Int32s, start: int, shift: int) -> None:
-        """Give each value beyond the limit a random magnitude within it.
+    def _clip(self, values: Int32s, steps: Int32s, start: int, shift: int) -> int:
+        """Replace each value beyond the limit with a random one within it. Returns their number.
 
-        If they were set to the limit, the sum modulo the limit would be the value of the only unclipped member.
+        If they were set to the limit, the sum modulo the limit would be the value of the only unclipped member. If they
+        kept their signs, whoever knows those could subtract half of the noise.
         """
-        (over,) = np.nonzero(np.abs(values) > self._scales.limit)
-        magnitudes = self._clipping.read(4 * start, 4 * values.size).view("<u4")[over] % (self._scales.limit + 1)
-        values[over] = np.sign(values[over]) * magnitudes
+        limit = self._scales.limit
+        (over,) = np.nonzero(np.abs(values) > limit)
+        noise = self._clipping.read(4 * start, 4 * values.size).view("<u4")[over] % (2 * limit + 1)
+        values[over] = noise.astype(np.int32) - limit
         records = np.empty(over.size, CARRY)
         records["position"], records["change"] = start + over, (steps[over] - (values[over] << shift)) * self._step
         self._carry.append(records.tobytes())
-        self.clipped += over.size
+        return over.size
+
+    def _clipping_notes(self) -> list[str]:
+        if not self.clipped:
+            return []
+        fate = (
+            "They are lost, because this is the last round. Continue the job, or repeat it without bits = 16."
+            if self._is_last
+            else "The next round sends them. They are lost if the job ends first, or if a participant drops out."
+        )
+        return [f"{self.clipped:,} values of the update exceed the 16-bit range. {fate}"]
+
+    def _rounding_notes(self) -> list[str]:
+        # All members add the same error to the mean, so a small weight alone is no reason to warn.
+        share = _ERROR_SHARE_MAX * max(self._scales.mean_weight / self._weight, 1)
+        drowned = self._error_squares > share**2 * self._squares
+        if self._changed[drowned].sum() <= _DROWNED_SHARE_MAX * self._changed.sum():
+            return []
+        return [
+            "Rounding to 16 bits drowns much of the update in noise, which stays in the model. The noise halves in "
+            f"each of a job's first {LEVEL_MAX} rounds. To avoid it, lower max_update in the job's [aggregation] table "
+            "to a few times the largest change of a parameter in one round, or remove bits = 16."
+        ]

@@ -24,6 +24,25 @@ JUMP_LEVELS: Final = 5
 """A clipped sum doesn't show how large the updates were, so the range then grows 32-fold."""
 TENSOR_VALUES_MIN: Final = 16
 """Smaller tensors keep all their bits. Their mean says little about the updates, and a member could cancel it."""
+UNANSWERED_MAX: Final = 31
+"""Each clipped value makes the range grow with a probability of a half or more, whatever the other members send."""
+
+
+def follow_levels(before: bytes, levels: bytes, rounds: int, clipped: Sequence[int]) -> tuple[int, ...]:
+    """Check `levels` against those that a member used `rounds` earlier. Raises `RuleError` if no true sums give them.
+
+    `clipped` counts, for each tensor, the member's values that sums have clipped since the range last grew. Returns the
+    counts that still stand.
+    """
+    unanswered = []
+    for old, level, count in zip(before, levels, clipped, strict=True):
+        if level > old + rounds:
+            raise RuleError("the model's 16-bit scales have shrunk faster than by half per round")
+        has_grown = level < max(old - JUMP_LEVELS, 0) + rounds
+        if count > UNANSWERED_MAX and not has_grown:
+            raise RuleError("the model's 16-bit scales have not grown, although they clipped this member's update")
+        unanswered.append(0 if has_grown else count)
+    return tuple(unanswered)
 
 
 class Scales:
@@ -33,7 +52,7 @@ class Scales:
         """`sizes` are the tensors', and `weights` those of all participants. Raises `RuleError` for invalid levels."""
         if len(levels) != len(sizes) or max(levels, default=0) > LEVEL_MAX:
             raise RuleError(f"the model needs a scale from 0 to {LEVEL_MAX} for each of its {len(sizes)} tensors")
-        self.levels, self.exponent = levels, exponent
+        self.levels, self.exponent, self.mean_weight = levels, exponent, sum(weights) / len(weights)
         self.limit = RING_MAX // len(weights)
         """The largest integer that a member sends, whatever its weight. No set of contributors can make a sum wrap."""
         self._shift_max = max(((STEPS_MAX * max(weights) - 1) // self.limit).bit_length(), LEVEL_MAX)

@@ -22,7 +22,7 @@ from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.integers import Buffer, allocate
-from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Carry, Initial, Site, State
+from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
@@ -36,6 +36,11 @@ from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError, Statistics
 from node.ml.precision import precision_notes, precision_report
+
+_LOST_CARRY = (
+    "The values that exceeded the 16-bit range in round {} are lost, because a participant dropped out. Sent later, "
+    "they could expose this member's update. If this recurs, remove bits = 16."
+)
 
 
 def model_bytes_max(values: int) -> int:
@@ -86,21 +91,33 @@ class FedAvg(Algorithm):
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
         job, base = self.job.id, cast("bytes", state.body)
-        if max(state.scales, default=0) >= record.training_round:
-            raise LearnerError("The model's scales have shrunk faster than by half per round; do not trust this job.")
         data, _ = await site.load(partial(self.learner.load, job, state.preprocessing))
         async with site.heartbeat("training") as beat:
+            carry = await site.carry(state.scales) if self.job.aggregation.has_scales else None
             trained = await self.learner.train(job, state.preprocessing, data, record.training_round, base, beat.line)
         if trained.loss is not None:
             await site.record_loss(trained.loss)
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
         async with site.heartbeat("encoding its update"):
-            carry = await site.carry() if self.job.aggregation.has_scales else None
             due = b"" if carry is None else carry.due
             steps, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), due, record, site)
-        site.warn([*trained.warnings, *notes])
-        return steps if carry is None else self._narrow(steps, state, site, carry)
+        warnings = [*trained.warnings, *notes]
+        if carry is not None and carry.lost:
+            warnings.append(_LOST_CARRY.format(carry.lost))
+        site.warn(warnings)
+        if carry is None:
+            return steps
+        return Narrowed(
+            steps,
+            self.layout(state),
+            self._scales(state),
+            weight=self.weight(site.org),
+            secret=site.secret,
+            keep=carry.keep,
+            warn=lambda more: site.warn([*warnings, *more]),
+            is_last=record.training_round == self.job.terms.rounds,
+        )
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         following, parts = self.advance_in_parts(state, record, total, previous)
@@ -220,10 +237,6 @@ class FedAvg(Algorithm):
             base, new, self._tensors(state.preprocessing), max_update, buffers.pooled, buffers.fine
         )
         return quantizer, precision_notes(report, max_update)
-
-    def _narrow(self, steps: Quantizer, state: State, site: Site, carry: Carry) -> Narrowed:
-        layout, scales, weight = self.layout(state), self._scales(state), self.weight(site.org)
-        return Narrowed(steps, layout, scales, weight=weight, secret=site.secret, keep=carry.keep, log=site.log)
 
     def _scales(self, state: State) -> Scales:
         sizes, exponent = [size for _, size in self._tensors(state.preprocessing)], self.job.aggregation.fixed_exponent

@@ -69,11 +69,16 @@ class Carry(Protocol):
 
     @property
     def due(self) -> bytes:
-        """What was kept in the last round whose sum includes this member."""
+        """What the previous round kept, if its sum includes every participant."""
         ...
 
-    def keep(self, carry: bytes) -> None:
-        """Store what this round's contribution leaves out. Blocking; raises `OSError`."""
+    @property
+    def lost(self) -> int:
+        """The latest round whose carry was discarded, or 0."""
+        ...
+
+    def keep(self, carry: bytes, clipped: Sequence[int]) -> None:
+        """Store what this contribution leaves out, and how many values of each tensor. Blocking; raises `OSError`."""
         ...
 
 
@@ -107,8 +112,8 @@ class Site(Protocol):
         """32 secret bytes, for this contribution and this purpose only."""
         ...
 
-    async def carry(self) -> Carry:
-        """The carry for this contribution. Raises `OSError`."""
+    async def carry(self, levels: bytes) -> Carry:
+        """The carry for a contribution with these scales. Raises `LearnerError` if they are forged, and `OSError`."""
         ...
 
     async def record_loss(self, loss: float) -> None:

@@ -8,10 +8,10 @@ import pytest
 
 from node.core.averaging.fedavg import Dither, Quantizer, apply_sums
 from node.core.averaging.fedavg.narrowing import Narrowed, with_carry
-from node.core.averaging.fedavg.scales import LEVEL_MAX, Scales, Widened
-from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Total
+from node.core.averaging.fedavg.scales import LEVEL_MAX, UNANSWERED_MAX, Scales, Widened, follow_levels
+from node.core.averaging.sum import CommittedUpdate, Layout, Packer, RuleError, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
-from node.core.averaging.sum.ring import RING_MAX, pack_ring, ring_leaves
+from node.core.averaging.sum.ring import RING_MAX, add_ring, pack_ring, ring_leaves
 from node.core.averaging.sum.shares import UnmaskError
 from node.edge.transport.limits import CHUNK_BYTES_MAX
 from node.ledger.contracts.training import Aggregation
@@ -29,11 +29,11 @@ def scales_at(level, weights=WEIGHTS):
     return Scales([SIZE], bytes([level]), weights, EXPONENT)
 
 
-def narrowed(new, weight, scales, seed, base=ZEROS, keep=len, log=len):
+def narrowed(new, weight, scales, seed, base=ZEROS, keep=lambda *_: None, warn=len):
     derive = partial(secret, seed, weight)
     dither = Dither(derive, weight=weight, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(LAYOUT, base, np.asarray(new, np.float32), EXPONENT, dither=dither)
-    return Narrowed(steps, LAYOUT, scales, weight=weight, secret=derive, keep=keep, log=log)
+    return Narrowed(steps, LAYOUT, scales, weight=weight, secret=derive, keep=keep, warn=warn)
 
 
 def integers(models, weights, scales, seed=0, base=ZEROS):
@@ -97,7 +97,7 @@ def test_no_sum_wraps_if_everyone_sends_the_largest_change(count, level):
     sent = integers([np.resize([4.0, -4.0], SIZE)] * count, weights, scales_at(level, weights))
 
     assert np.abs(sent).max() <= RING_MAX // count
-    assert (sent * np.resize([1, -1], SIZE) >= 0).all()
+    assert level or (sent * np.resize([1, -1], SIZE) > 0).all()
 
 
 @pytest.mark.parametrize(("count", "error_max"), [(4, 0.006), (16, 0.05), (64, 0.4)])
@@ -121,26 +121,39 @@ def test_a_change_below_one_step_is_unbiased_and_an_unchanged_value_is_zero():
     assert not sent[1::2].any()
 
 
-@pytest.mark.parametrize(("spread", "level", "is_drowned"), [(1e-4, 0, True), (1e-4, 4, False), (1e-3, 0, False)])
-def test_a_member_logs_if_rounding_drowns_its_update(spread, level, is_drowned):
+@pytest.mark.parametrize(
+    ("spread", "weight", "level", "is_drowned"),
+    [(1e-4, 104, 0, True), (4e-4, 104, 0, True), (1e-4, 104, 4, False), (1e-3, 104, 0, False), (1e-2, 3, 0, False)],
+)
+def test_a_member_warns_if_rounding_drowns_its_update(spread, weight, level, is_drowned):
     lines = []
+    contribution = narrowed(changes(1, spread)[0], weight, scales_at(level), 0, warn=lines.extend)
 
-    Packer(
-        LAYOUT, narrowed(changes(1, spread)[0], 104, scales_at(level), 0, log=lines.append), SEED, Masker("a", {})
-    ).finish()
+    Packer(LAYOUT, contribution, SEED, Masker("a", {})).finish()
 
     assert ["lower max_update" in line for line in lines] == [True] * is_drowned
 
 
+@pytest.mark.parametrize(("small", "is_drowned"), [(SIZE // 2, True), (SIZE // 32, False)])
+def test_a_tensor_with_large_changes_does_not_hide_a_drowned_one(small, is_drowned):
+    scales, lines = Scales([small, SIZE - small], bytes(2), WEIGHTS, EXPONENT), []
+    change = changes(1, 1)[0] * np.repeat([2e-5, 0.1], [small, SIZE - small])
+
+    Packer(LAYOUT, narrowed(change, 104, scales, 0, warn=lines.extend), SEED, Masker("a", {})).finish()
+
+    assert len(lines) == is_drowned
+
+
 def test_what_is_sent_and_what_is_carried_add_up_to_the_change():
     scales, (change,), kept = scales_at(LEVEL_MAX), changes(1, 0.01), []
-    contribution = narrowed(change, 104, scales, 0, keep=kept.append)
+    contribution = narrowed(change, 104, scales, 0, keep=lambda *arguments: kept.extend(arguments))
     step = 2.0 ** (scales.shift(0) - 19) / 104
 
     sent = contribution.values(0, SIZE) * step
     contribution.finish()
 
     assert 0.2 < contribution.clipped / SIZE < 0.5
+    assert kept[1] == [contribution.clipped]
     assert np.abs(with_carry(sent.astype(np.float32), kept[0]) - change).max() < step + 2.0**-19
 
 
@@ -192,7 +205,7 @@ def test_every_byte_of_a_leaf_has_a_mask_of_its_own():
     layout = replace(LAYOUT, wide=((300, 301), (5_000, 5_600)))
     dither = Dither(secret, weight=191, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(layout, ZEROS, ZEROS, EXPONENT, dither=dither)
-    zeros = Narrowed(steps, layout, scales_at(0), weight=191, secret=secret, keep=len, log=len)
+    zeros = Narrowed(steps, layout, scales_at(0), weight=191, secret=secret, keep=lambda *_: None, warn=len)
 
     words = np.frombuffer(Packer(layout, zeros, SEED, Participants(WEIGHTS).masker("a")).finish().update.packed, "<u4")
 
@@ -212,9 +225,8 @@ def test_a_saturated_sum_does_not_show_who_has_which_sign(weights):
     bins = np.unique(sums // 1024, return_inverse=True)[1]
     counts = np.zeros((bins.max() + 1, 8))
     np.add.at(counts, (bins, patterns), 1)
-    assert counts.max(axis=1).sum() / SIZE < 0.43
-    assert all((np.sign(sums) == own).mean() < 0.73 for own in signs)
-    assert np.mean(np.abs(sums) > 2 * scales.limit) < 0.05
+    assert counts.max(axis=1).sum() / SIZE < 0.16
+    assert all(abs((np.sign(sums) == own).mean() - 0.5) < 0.02 for own in signs)
 
 
 def recovered(sums, truth, limit):
@@ -233,14 +245,86 @@ def test_a_scale_that_clips_all_others_does_not_isolate_the_lightest_member():
     assert recovered(sent.sum(axis=0), models[2], scales.limit) < 0.5
 
 
-def test_a_quorum_that_holds_the_model_and_scale_for_many_rounds_can_average_the_clipping_out():
-    """A documented limit. It needs a quorum that forges each round's model file."""
-    weights = (300, 200, 5, 6)
-    scales, models = scales_at(LEVEL_MAX, weights), changes(3, 0.15)
+@pytest.mark.parametrize("weights", [(130, 30), (100, 25, 25), (60, 40, 40), (73, 73)])
+@pytest.mark.parametrize("spread", [0.005, 0.01, 0.02, 0.1])
+def test_a_clipped_sum_and_its_bare_carry_show_a_member_no_better_than_equal_weights_do(weights, spread):
+    """The second base changes nothing, and the best linear estimator is learned from the true values."""
+    everyone, models = (*weights, 70, 70, 70, 70), changes(len(weights), spread)
+    scales = scales_at(LEVEL_MAX, everyone)
+    first, full = integers(models, weights, scales).sum(axis=0) * 2.0 ** (scales.shift(0) - 19), weights @ models
+    seen = np.c_[first, full - first]
 
-    sums = np.mean([integers(models, weights[:3], scales, seed).sum(axis=0) for seed in range(30)], axis=0)
+    for own in models:
+        estimate = seen @ np.linalg.lstsq(seen, own, rcond=None)[0]
+        assert correlation(estimate, own) < max(correlation(full, own), len(weights) ** -0.5) + 0.04
 
-    assert recovered(sums, models[2], scales.limit) > 0.5
+
+@pytest.mark.parametrize(
+    ("before", "level", "rounds", "clipped", "why"),
+    [
+        (0, 10, 1, 0, "by half"),
+        (3, 7, 3, 0, "by half"),
+        (10, 10, 1, 32, "not grown"),
+        (10, 6, 1, 32, "not grown"),
+        (10, 10, 5, 32, "not grown"),
+        (3, 1, 1, 32, "not grown"),
+    ],
+)
+def test_a_member_rejects_levels_that_no_true_sums_give(before, level, rounds, clipped, why):
+    with pytest.raises(RuleError, match=why):
+        follow_levels(bytes([0, before]), bytes([0, level]), rounds, [0, clipped])
+
+
+def test_a_few_clipped_values_stand_until_the_range_grows():
+    assert follow_levels(bytes([9, 9]), bytes([10, 4]), 1, [UNANSWERED_MAX] * 2) == (UNANSWERED_MAX, 0)
+
+
+@pytest.mark.parametrize("weights", [WEIGHTS, (500, 5, 3, 2)])
+def test_no_member_rejects_the_levels_of_true_sums(weights):
+    """Updates jump by factors of up to 10,000, have outliers, and members are absent for many rounds."""
+    generator, level, clippings = np.random.default_rng(0), 0, 0
+    used = [(1, 0, 0)] * 4
+    for number in range(1, 241):
+        scales, sums, absent = scales_at(level, weights), 0, number // 13 % 5
+        spread = 10 ** generator.uniform(-4, 0) if generator.random() < 0.2 else 1e-4
+        for at in set(range(4)) - {absent}:
+            last, before, count = used[at]
+            (count,) = follow_levels(bytes([before]), bytes([level]), number - last, [count])
+            change = generator.standard_t(3, SIZE) * spread
+            contribution = narrowed(change, weights[at], scales, (number, at))
+            sums += contribution.values(0, SIZE)
+            contribution.finish()
+            used[at], clippings = (number, level, count + contribution.clipped), clippings + (contribution.clipped > 31)
+        level = scales.next_level(0, int(np.abs(sums).max()) << scales.shift(0))
+
+    assert clippings > 10
+
+
+@pytest.mark.parametrize("others", [0, -0.5, -1, 0.3])
+def test_whatever_the_others_send_half_of_the_clipped_values_make_the_range_grow(others):
+    scales = scales_at(LEVEL_MAX)
+
+    (sent,) = integers([np.ones(SIZE)], [191], scales)
+
+    assert np.mean(2 * np.abs(sent + others * scales.limit) > scales.limit) > 0.49
+
+
+def test_a_backup_reducer_that_replaces_the_sum_cannot_keep_a_member_clipped():
+    """After the seeds are revealed, it can make any sum pass the checksum."""
+    group, scales, models = Participants(WEIGHTS), scales_at(9), changes(4, 0.1)
+    updates, own = masked(group, models, scales), narrowed(models[1], WEIGHTS[1], scales, "b")
+    Packer(LAYOUT, own, SEED, Masker("b", {})).finish()
+    _, true_level = mean_and_level(unmasked(group, updates), scales)
+    difference = memoryview(bytearray(LAYOUT.update_bytes(0, LAYOUT.count)))
+    forged = pack_ring(1 - unmasked(group, updates).values(), LAYOUT.leaf, difference)
+    add_ring(ring_leaves(updates["a"].packed, LAYOUT.leaf), forged)
+
+    _, level = mean_and_level(unmasked(group, updates), scales)
+
+    assert (true_level, level) == (4, 10)
+    assert follow_levels(scales.levels, bytes([true_level]), 1, [own.clipped]) == (0,)
+    with pytest.raises(RuleError, match="not grown"):
+        follow_levels(scales.levels, bytes([level]), 1, [own.clipped])
 
 
 def test_a_contributor_that_cancels_the_mean_cannot_hold_the_scale_down():

@@ -21,6 +21,7 @@ from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError, Statistics, Trained
+from node.simulation.sites import MemoryCarry
 from tests.tools.secure_world import ROWS
 from tests.tools.server_optimizers import server_steps
 from tests.tools.training import FakeLearner, TrainingWorld
@@ -93,8 +94,53 @@ def means(world):
     return changes
 
 
+def warnings(world, org):
+    return " ".join(world.members[org].engine.status()["notes"])
+
+
 def clippings(world, org):
-    return sum("exceed the 16-bit range" in line for line in world.members[org].log)
+    return "16-bit range" in warnings(world, org)
+
+
+def changes(world, first):
+    """The model's change in each round from `first` on."""
+    numbers = range(first - 1, world.terms.rounds + 1)
+    return np.diff([parameters(model_file(world, number)) for number in numbers], axis=0)
+
+
+async def forge_scales(world, levels_after):
+    """The first three members, a quorum, put `levels_after(round)` into that round's model, unless it is None."""
+
+    class Forger(FedAvg):
+        levels = None
+
+        async def contribute(self, state, record, site):
+            return await super().contribute(state, record, Unguarded(site))
+
+        def advance_in_parts(self, state, record, total, previous):
+            self.levels = levels_after(record.training_round)
+            return super().advance_in_parts(state, record, total, previous)
+
+        def _header(self, preprocessing, parameters, optimizer, honest):
+            return super()._header(preprocessing, parameters, optimizer, honest if self.levels is None else self.levels)
+
+    for org in world.orgs[:3]:
+        await world.members[org].stop()
+        world.members[org].learner.fedavg = Forger
+        world.members[org].start()
+
+
+class Unguarded:
+    """A site that accepts any scales."""
+
+    def __init__(self, site):
+        self._site = site
+
+    def __getattr__(self, name):
+        return getattr(self._site, name)
+
+    async def carry(self, levels):
+        return MemoryCarry()
 
 
 @pytest.mark.parametrize("aggregation", [SECURE, PLAIN], ids=["secure", "plain"])
@@ -158,26 +204,60 @@ async def test_a_restart_neither_loses_nor_repeats_the_carry(tmp_path, number, p
         model = parameters(await world.finished())
         await asyncio.sleep(5)
 
-    assert clippings(world, "m1")
+    assert clippings(world, "m0")
     assert np.abs(model - sum(means(world))).max() < 2e-3
     assert not list(tmp_path.glob("*/inputs/*carry*"))
 
 
-@pytest.mark.parametrize("number", [11, 12], ids=["with a new carry", "with an earlier one"])
-async def test_a_dropped_update_does_not_change_the_carry(tmp_path, number):
+async def drop_once(world, org, number):
+    """The member commits in that round, but is not a contributor."""
+    killed = world.kill_at(org, number, Phase.REDUCING)
+    await world.until(lambda job: job.training_round > number)
+    await killed[0]
+    world.members[org].start()
+
+
+async def test_a_dropped_update_leaves_no_carry(tmp_path):
     async with running(tmp_path, [5e-5] * 15) as world:
         world.members["m1"].learner.factors = [*JUMP[:11], *[5e-5] * 4]
-        killed = world.kill_at("m1", number, Phase.REDUCING)
-        await world.until(lambda job: job.training_round > number)
-        await killed[0]
-        world.members["m1"].start()
+        await drop_once(world, "m1", 11)
         model = parameters(await world.finished())
 
-    record = world.record(number)
+    record = world.record(11)
     assert "m1" in {commitment.org for commitment in record.commitments} - set(record.candidates)
     assert "m1" in world.record(14).candidates
-    assert clippings(world, "m1")
     assert np.abs(model - sum(means(world))).max() < 2e-3
+
+
+@pytest.mark.parametrize(("absent", "number"), [("m1", 12), ("m2", 11)], ids=["it returns", "another returns"])
+async def test_a_carry_that_other_contributors_may_lack_is_discarded_with_a_warning(tmp_path, absent, number):
+    async with running(tmp_path, [*JUMP[:11], *[5e-5] * 4]) as world:
+        await drop_once(world, absent, number)
+        await world.finished()
+        later = changes(world, number + 1)
+        assert "in round 11 are lost" in warnings(world, "m1")
+
+    assert "m1" in set(world.record(11).candidates) & set(world.record(14).candidates)
+    assert np.abs(np.corrcoef(world.members["m1"].learner.update(11), later)[0, 1:]).max() < 0.06
+
+
+async def test_values_that_the_last_round_clips_are_reported_as_lost(tmp_path):
+    async with running(tmp_path, JUMP[:11]) as world:
+        await world.finished()
+
+        assert "They are lost, because this is the last round" in warnings(world, "m1")
+
+
+@pytest.mark.parametrize(("max_update_billionths", "is_drowned"), [(4 * 10**9, True), (100_000, False)])
+async def test_small_updates_get_a_warning_whose_advice_works(tmp_path, max_update_billionths, is_drowned):
+    term = term_of("adam", {"server_learning_rate": 0.01, "beta_1": 0.9, "beta_2": 0.99, "tau": 1e-3})
+    aggregation = replace(SECURE, max_update_billionths=max_update_billionths)
+    async with running(tmp_path, [2e-5] * 4, aggregation, server_optimizer=term) as world:
+        model = parameters(await world.finished())
+        assert ("lower max_update" in warnings(world, "m1")) == is_drowned
+
+    exact = sum(server_steps(term.name, term.values, means(world)))
+    assert (np.linalg.norm(model - exact) > 0.01 * np.linalg.norm(exact)) == is_drowned
 
 
 async def test_a_carry_from_a_backup_is_not_sent_again(tmp_path):
@@ -201,7 +281,7 @@ async def test_norm_max_limits_the_update_with_its_carry(tmp_path):
         for member in world.members.values():
             member.learner.update = world.members["m0"].learner.update
         await world.finished()
-        steps = np.diff([parameters(model_file(world, number)) for number in range(10, 13)], axis=0)
+        steps = changes(world, 11)
 
     assert np.linalg.norm(steps[0]) < 0.5
     assert 0.98 < np.linalg.norm(steps[1]) < 1.002
@@ -271,20 +351,54 @@ async def test_a_wrong_mask_fails_the_job(tmp_path):
     [(b"\x0b\x00", "from 0 to 10"), (b"\x00", "each of its 2"), (b"", "each of its 2"), (b"\x02\x00", "by half")],
 )
 async def test_a_member_does_not_train_on_forged_scales(tmp_path, scales, why):
-    class Forger(FedAvg):
-        def _header(self, preprocessing, parameters, optimizer, honest):
-            return super()._header(preprocessing, parameters, optimizer, scales if any(honest) else honest)
-
     async with running(tmp_path, [1e-3] * 2) as world:
-        for org in world.orgs[:3]:
-            await world.members[org].stop()
-            world.members[org].learner.fedavg = Forger
-            world.members[org].start()
+        await forge_scales(world, lambda _number: scales)
         await world.until(lambda job: job.training_round == 2)
         await asyncio.sleep(20)
 
     assert any(why in line for line in world.members["m3"].log)
     assert "m3" not in {commitment.org for commitment in world.record(2).commitments}
+
+
+async def test_a_member_refuses_a_late_jump_of_the_scales(tmp_path):
+    async with running(tmp_path, [1.0] * 14) as world:
+        await forge_scales(world, lambda number: b"\x0a\x0a" if number >= 10 else None)
+        await world.finished()
+
+    assert [number for number in range(9, 15) if "m3" in world.record(number).candidates] == [9, 10]
+    assert any("faster than by half" in line and "lepton job leave" in line for line in world.members["m3"].log)
+
+
+@pytest.mark.parametrize(("outliers", "rounds"), [(5_000, [11]), (12, [11, 12, 13])], ids=["all values", "a few"])
+async def test_a_member_refuses_scales_that_keep_clipping_it_even_after_a_restart(tmp_path, outliers, rounds):
+    async with running(tmp_path, [5e-5] * 15) as world:
+        await forge_scales(world, lambda number: bytes([min(number, 10)] * 2))
+        large = np.repeat([1, 5e-5], [outliers, 5_000 - outliers])
+        world.members["m3"].learner.factors = [5e-5] * 10 + [large] * 5
+        await world.until(lambda job: job.training_round == rounds[-1] + 1)
+        await world.members["m3"].stop()
+        world.members["m3"].start()
+        await world.finished()
+
+    assert [number for number in range(11, 16) if "m3" in world.record(number).candidates] == rounds
+    assert any("have not grown" in line for line in world.members["m3"].log)
+
+
+@pytest.mark.parametrize("is_file_lost", [False, True])
+async def test_a_heavy_member_that_returns_to_much_finer_scales_contributes(tmp_path, is_file_lost):
+    async with running(tmp_path, [5e-5] * 18) as world:
+        world.members["m1"].learner.factors = [1.0] * 18
+        await world.until(lambda job: job.training_round == 3)
+        await world.members["m1"].stop()
+        await world.until(lambda job: job.training_round == 13)
+        if is_file_lost:
+            next(tmp_path.glob("m1/inputs/*carry*")).unlink()
+        world.members["m1"].start()
+        await world.finished()
+        assert clippings(world, "m1")
+
+    assert all("m1" in world.record(number).candidates for number in range(15, 19))
+    assert not any("Refusing" in line for member in world.members.values() for line in member.log)
 
 
 async def test_a_daemon_rejects_a_private_recipe_that_declares_no_cost(tmp_path):
