@@ -78,7 +78,9 @@ async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
         assert verify_card(card, network.cluster.genesis, Path(job["model_path"])).model_round == worker.calls
         assert f"{worker.calls} exact sums" in page
         members = network.cluster.running
-        await network.cluster.until(lambda: not any(any(member.folder.inputs.iterdir()) for member in members))
+        await network.cluster.until(
+            lambda: {path.suffix for member in members for path in member.folder.inputs.iterdir()} == {".pin"}
+        )
 
 
 async def test_the_model_survives_a_missing_link_a_new_node_key_and_a_crash(tmp_path):

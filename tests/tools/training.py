@@ -478,6 +478,8 @@ class TrainingWorld:
         """Approve the job for all participants, with 100 rows each unless `rows` says otherwise."""
         for org in self.job.terms.participants:
             approval = Approve(self.id, Digest(bytes(32)), (rows or {}).get(org, 100))
+            if self.job.chained:
+                self.members[org].engine.sums_log(self.id, 1).create()
             if self.job.aggregation.secure:
                 key = self.members[org].engine.job_keys.create(self.id)
                 self.bench.call(org, "approve-secure", ApproveSecure(approval, key))

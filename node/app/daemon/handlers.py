@@ -230,12 +230,14 @@ class Backend:
         except AwaitsSecond as first:
             return first.outcome
         method, payload = "approve", encode(prepared.approve)
-        if job.aggregation.secure:
-            try:
+        try:
+            if job.chained:
+                await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
+            if job.aggregation.secure:
                 key = await asyncio.to_thread(self._training.job_keys.create, job.id)
-            except OSError as error:
-                raise OperatorRefusal(f"cannot store this member's key for the job: {error}") from error
-            method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
+                method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
+        except OSError as error:
+            raise OperatorRefusal(f"cannot store this member's key or log for the job: {error}") from error
         outcome = await self._gate.submit_approved(job.id, "training", method, payload)
         return replace(outcome, notes=prepared.notes)
 

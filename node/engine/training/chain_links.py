@@ -4,6 +4,9 @@ A relay has few slots, so a stream is not one response but a series of short one
 Each end of a link has a random id, and a stream belongs to a pair of ids. A member learns a peer's id only from a
 response, and ignores requests that don't name it: any member can claim to relay a request, and must not be able to
 reset a stream.
+
+A real relay sees both ids, so it can forge acknowledgements and responses. Each response therefore begins with a hash
+of the messages before it, and a reader that got other ones resets the link.
 """
 
 import asyncio
@@ -14,19 +17,28 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
+from node.base.crypto import digest
 from node.base.ports import BadChunk, Entropy, LinkError
 from node.base.types import Digest, OrgId
 from node.core.averaging.chained import Connected, Received
+from node.core.averaging.chained.messages import PIECE_BYTES
 from node.core.transfer import ChunkSource
 from node.engine.exchange import Chunks, Fetcher
 from node.engine.training.requests import ChainRequest
 
 ID_BYTES: Final = 16
+NO_MESSAGES: Final = bytes(32)
+HASHED_BYTES: Final = 256
+"""Enough to tell messages apart. Their signatures protect the rest."""
 RESPONSE_MS_MAX: Final = 4_000
 """A response ends before its reader would abandon it as too slow."""
 RELAYED_RESPONSE_MS: Final = 100
 RESPONSE_BYTES_MAX: Final = 32 << 20
 """Messages are kept until the next request acknowledges them."""
+UNREAD_RANGES_MAX: Final = 4
+"""Beyond one response. An honest peer lags by at most two in one attempt."""
+RELAY_SILENCE_S: Final = 2.0
+"""After this long without a message, each request takes another relay."""
 PAUSE_S_MIN: Final = 0.01
 PAUSE_S_MAX: Final = 1.0
 """Between these, the pause after a response without messages is a tenth of the time since the last message."""
@@ -39,16 +51,21 @@ class _Link:
     peer_id: bytes = b""
     first: int = 0
     """The index of the first message in `outbox`."""
+    dropped: bytes = NO_MESSAGES
+    """The hash of the messages before it."""
     outbox: deque[bytes] = field(default_factory=deque)
+    outbox_bytes: int = 0
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def drop_before(self, index: int) -> None:
         while self.first < index and self.outbox:
-            self.outbox.popleft()
-            self.first += 1
+            message = self.outbox.popleft()
+            self.first, self.dropped = self.first + 1, _hash_after(self.dropped, message)
+            self.outbox_bytes -= len(message)
 
     def open(self, own_id: bytes, peer_id: bytes) -> None:
-        self.own_id, self.peer_id, self.first = own_id, peer_id, 0
+        self.own_id, self.peer_id = own_id, peer_id
+        self.first, self.dropped, self.outbox_bytes = 0, NO_MESSAGES, 0
         self.outbox.clear()
         self.notify()
 
@@ -71,8 +88,16 @@ class ChainLinks:
     """One member's links. It reads from them inside `async with`, and can serve what it has sent also afterwards."""
 
     def __init__(
-        self, job: Digest, training_round: int, peers: Iterable[OrgId], fetcher: Fetcher, entropy: Entropy
+        self,
+        job: Digest,
+        training_round: int,
+        peers: Iterable[OrgId],
+        range_bytes: int,
+        fetcher: Fetcher,
+        entropy: Entropy,
     ) -> None:
+        """`range_bytes` is the size of the largest part or total."""
+        self._outbox_bytes_max = RESPONSE_BYTES_MAX + UNREAD_RANGES_MAX * max(range_bytes, PIECE_BYTES)
         self._round = (job, training_round)
         self._fetcher = fetcher
         self._entropy = entropy
@@ -92,14 +117,13 @@ class ChainLinks:
         await asyncio.gather(*readers, return_exceptions=True)
 
     def send(self, peer: OrgId, message: bytes) -> None:
-        """Queue a message on the current stream to `peer`."""
-        self._links[peer].outbox.append(message)
-        self._links[peer].notify()
-
-    def discard(self) -> None:
-        """Drop all queued messages."""
-        for link in self._links.values():
-            link.drop_before(link.first + len(link.outbox))
+        """Queue a message on the current stream to `peer`. The link is reset if too much is unacknowledged."""
+        link = self._links[peer]
+        link.outbox.append(message)
+        link.outbox_bytes += len(message)
+        link.notify()
+        if link.outbox_bytes > self._outbox_bytes_max:
+            self.reset(peer)
 
     def reset(self, peer: OrgId) -> None:
         """Replace the streams from and to `peer`, after a pause and if possible by another route."""
@@ -121,10 +145,10 @@ class ChainLinks:
             return Connected(arrival.peer)
 
     async def serve(self, peer: OrgId, request: ChainRequest) -> Chunks:
-        """Yield this end's id and the index of the next message, then the messages as they are sent."""
+        """Yield this end's id and the hash of the acknowledged messages, then the others as they are sent."""
         link, loop = self._links[peer], asyncio.get_running_loop()
         until_s = loop.time() + min(request.duration_ms, RESPONSE_MS_MAX) / 1000
-        index, size = 0, 0
+        index, dropped, size = 0, NO_MESSAGES, 0
         if (request.writer, request.reader) == (link.own_id, link.peer_id):
             if request.have > link.first + len(link.outbox):
                 # A relay has forged an id, so the two ends count differently.
@@ -133,8 +157,8 @@ class ChainLinks:
                 link.drop_before(request.have)
         own_id = link.own_id
         if was_open := request.reader == link.peer_id:
-            index = link.first
-        yield own_id + index.to_bytes(8, "big")
+            index, dropped = link.first, link.dropped
+        yield own_id + dropped
         while link.own_id == own_id and size < RESPONSE_BYTES_MAX and loop.time() < until_s:
             is_open = request.reader == link.peer_id
             if (index < link.first) if is_open else was_open:
@@ -153,7 +177,7 @@ class ChainLinks:
         """Read from `peer` until cancelled. `route` is above 0 after a reset, and selects the first relay."""
         loop, own_id, peer_id, have = asyncio.get_running_loop(), self._links[peer].own_id, b"", 0
         await asyncio.sleep(PAUSE_S_MAX if route else 0)
-        heard_s = loop.time()
+        heard_s, received = loop.time(), NO_MESSAGES
         while True:
             asked_s, source = loop.time(), self._source(peer, route)
             duration_ms = RESPONSE_MS_MAX if source.via is None else RELAYED_RESPONSE_MS
@@ -161,15 +185,18 @@ class ChainLinks:
             try:
                 async with aclosing(self._fetcher.stream(source, request)) as messages:
                     header = bytes(await anext(messages, b""))
-                    if len(header) != ID_BYTES + 8:
+                    if len(header) != ID_BYTES + len(NO_MESSAGES):
                         raise BadChunk("the response has no header")
-                    have = int.from_bytes(header[-7:], "big")
                     if header[:ID_BYTES] != peer_id:
-                        peer_id = header[:ID_BYTES]
+                        peer_id, have, received = header[:ID_BYTES], 0, NO_MESSAGES
                         await self._inbox.put(_Arrival(peer, own_id, peer_id, None))
+                    if header[ID_BYTES:] != received:
+                        self.reset(peer)
+                        return
                     async for message in messages:
                         await self._inbox.put(_Arrival(peer, own_id, peer_id, bytes(message)))
-                        have, heard_s = have + 1, loop.time()
+                        have, received, heard_s = have + 1, _hash_after(received, message), loop.time()
+                route += asked_s > heard_s + RELAY_SILENCE_S
             except (LinkError, BadChunk):
                 route += 1
             if heard_s <= asked_s:
@@ -181,3 +208,7 @@ class ChainLinks:
         """The direct link while it works, and otherwise each other source in turn."""
         sources = self._fetcher.sources([peer]) or (ChunkSource(peer),)
         return sources[0 if sources[0].via is None else route % len(sources)]
+
+
+def _hash_after(earlier: bytes, message: bytes | memoryview) -> bytes:
+    return digest("lepton/chained/stream", earlier, bytes(message[:HASHED_BYTES]))

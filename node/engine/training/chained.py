@@ -92,7 +92,8 @@ class ChainedSums:
                     raise LeaveError("Another member has reported sums that this member never confirmed.", CORRUPT_RULE)
                 return reported
             peers = services.others(job.terms.participants)
-            async with ChainLinks(job.id, number, peers, services.fetcher, services.entropy) as links:
+            range_bytes = 4 * job.length // len(keys)
+            async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
                 step.running.data.links = links
                 self.on_serving()
                 if (result := await self._drive(step, chain, links, keys)) is not None:
@@ -106,12 +107,13 @@ class ChainedSums:
 
     async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey], signer: Signer) -> chained.Chain[State]:
         job, record, services = step.job, step.record, self.services
+        await asyncio.to_thread(self.job_keys.pin, job)
         if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
             raise LeaveError(LOG_LOST, LOST_RULE)
         base, _ = await self.models.base(step, None)
         secrets = {}
         if job.aggregation.secure:
-            key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
+            key = await asyncio.to_thread(self.job_keys.masking_key, job, services.org)
             secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
         setup = chained.Setup(
             org=services.org,
@@ -168,11 +170,14 @@ class ChainedSums:
             case chained.WriteLog(offset, record):
                 await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
             case chained.Store(state):
+                if state.ending is None:
+                    await asyncio.to_thread(services.store.sums_log(job.id, number + 1).create)
                 self.models.latest[job.id] = await asyncio.to_thread(self.models.write, job, number, state)
                 if state.ending is not None:
                     await self.trainer.evaluate_result(step)
             case chained.Restarted():
-                links.discard()
+                # Peers ignore the old attempt's messages. Dropping them would look like a relay's doing.
+                pass
             case chained.PeerFault(peer, reason):
                 links.reset(peer)
                 note = f"{job.name} repeats its latest sums, because a message from {peer} was invalid: {reason}."

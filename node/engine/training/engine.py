@@ -144,6 +144,7 @@ class TrainingEngine(Capability):
         self._models = Models(services, self._stay_out)
         self._starts = StartFiles(services, models, self._tasks, on_work_done)
         self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm)
+        self.sums_log = self._store.sums_log
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(services, self.job_keys, self._running)
         trainer = Trainer(services, self._models, self._secure, rows, self._loader, self._report)

@@ -191,8 +191,6 @@ class Models:
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
         body = [state.body] if parts is None else parts
-        if job.chained and training_round and state.ending is None:
-            store.sums_log(job.id, training_round + 1).create()
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
         file, kept = chain([state.header], body), replace(state, optimizer=None)

@@ -17,7 +17,7 @@ from node.engine.training.round_data import RunningRound
 from node.engine.training.short_ids import full_ids, owns_files
 from node.engine.training.step import Services
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobView
+from node.ledger.contracts.training import CONTRACT, JobState, JobView
 from node.ledger.contracts.training import job as read_job
 from node.ledger.contracts.training import training_round as round_record
 from node.ml.ports import LearnerError
@@ -93,7 +93,7 @@ class ModelRetention:
         """The exact jobs that have ended, but still have encrypted files: this member was down at the time."""
         ids = (id_ for short_id in self._store.jobs_with_inputs() for id_ in full_ids(self._state, short_id))
         jobs = filter(None, (read_job(view(self._state, CONTRACT), id_) for id_ in ids))
-        return [job for job in jobs if job.exact and not job.active]
+        return [job for job in jobs if job.exact and not job.active and job.state is not JobState.PROPOSED]
 
     async def prune(self, job: JobView, training_round: int) -> None:
         """Delete the files that are obsolete once this round has opened, or the job has ended with the previous one."""

@@ -1,7 +1,7 @@
 """The file in which a member records each chained sum of a round before it contributes to it.
 
-The first round's log is created with the member's statistics, and each later one while the previous log exists. So a
-log that is missing was lost, and is never replaced by an empty one.
+The first round's log is created when the member approves the job, and each later one just before the previous log's
+checkpoint. So no state of the ledger makes a member replace a lost or deleted log by an empty one.
 """
 
 from dataclasses import dataclass
@@ -28,12 +28,12 @@ class SumsLog:
     def read(self) -> bytes | None:
         """The records; None if the log is lost."""
         try:
-            with self.path.open("r+b") as file:
-                # The previous process may have died between a write and its sync.
-                sync_file(file.fileno())
-                return file.read()
+            records = self.path.read_bytes()
+            # The last write may not be on disk. If its sync failed, another sync alone would not retry it.
+            self.write(0, records)
         except FileNotFoundError:
             return None
+        return records
 
     def write(self, offset: int, record: bytes) -> None:
         """Write a record, and sync it."""

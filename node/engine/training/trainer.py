@@ -6,7 +6,7 @@ from typing import Final
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
-from node.core.averaging.round_plan import EGRESS_RULE, PERMISSION_RULE
+from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, PERMISSION_RULE
 from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
@@ -49,10 +49,13 @@ class Trainer:
         if (why := self._rows.why_not(job)) is not None:
             raise LearnerError(why)
         self._services.egress.check_job(job)
+        await self._secure.require_terms(job)
         if record.training_round == 0:
             return await self._compute_statistics(step)
         if job.is_evaluating:
             return await self._evaluate(step, previous)
+        if job.chained:
+            raise LeaveError("The ledger asks for a sum outside the log of chained sums.", CORRUPT_RULE)
         if job.aggregation.secure:
             await self._secure.require_key(job)
         async with Heartbeat("training", step.watch, self._services.clock):
@@ -98,8 +101,6 @@ class Trainer:
         if statistics is None:
             site = self._site(step)
             statistics = SaltedStatistics(site.seed, await algorithm.summarize(site))
-            if step.job.chained:
-                await asyncio.to_thread(self._services.store.sums_log(step.job.id, 1).create)
             await asyncio.to_thread(self._services.store.write_statistics, step.job.id, statistics)
         else:
             # Releases before 0.4.0 stored whatever the worker returned.

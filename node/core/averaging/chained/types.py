@@ -140,7 +140,7 @@ class Store(Generic[S]):
 
 @dataclass(frozen=True, slots=True)
 class Restarted:
-    """A new attempt begins. Discard the messages that are still queued, and keep the streams open."""
+    """A new attempt begins. The streams stay open, and the messages that are still queued are no longer needed."""
 
     reason: str
 

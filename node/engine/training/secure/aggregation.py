@@ -43,6 +43,10 @@ class SecureAggregation:
         rounds = [running for running in self._running.values() if running.view and running.view.job.study is None]
         return [running.data.note for running in rounds if running.data.note is not None]
 
+    async def require_terms(self, job: JobView) -> None:
+        """Raise `LearnerError` if the terms of any job differ from those that this member has pinned."""
+        await asyncio.to_thread(self._keys.pin, job)
+
     async def require_key(self, job: JobView) -> None:
         """Raise `LearnerError` if this member has lost its key for the job."""
         await asyncio.to_thread(self._keys.private_key, job.id, job.key_of(self._services.org))
@@ -63,7 +67,7 @@ class SecureAggregation:
         """Delete the key, and the stored updates and shares, of a job that has ended."""
         ended = read_job(view(self._services.state, CONTRACT), job)
         try:
-            await asyncio.to_thread(self._keys.delete, job)
+            await asyncio.to_thread(self._keys.delete, job, is_query=ended is not None and ended.study is not None)
             if ended is not None and owns_files(self._services.org, ended):
                 await asyncio.to_thread(self._services.store.forget_inputs, job)
         except OSError as error:

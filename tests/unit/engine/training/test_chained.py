@@ -64,7 +64,7 @@ async def test_the_model_file_and_the_number_of_sums_are_those_of_ledger_rounds(
     assert world.job.training_round == 1
 
 
-async def test_a_sum_takes_two_one_way_delays_and_leaves_no_files(tmp_path):
+async def test_a_sum_takes_two_one_way_delays_and_leaves_only_the_pin(tmp_path):
     async with chained(tmp_path, 3, delay_s=0.01) as world:
         loop, times = asyncio.get_running_loop(), []
         world.members["m0"].learner.on_request = lambda name: name == "contribute" and times.append(loop.time())
@@ -74,7 +74,7 @@ async def test_a_sum_takes_two_one_way_delays_and_leaves_no_files(tmp_path):
 
         assert (world.job.training_round, world.job.sums) == (2, len(times))
         assert times[30] - times[10] == pytest.approx(20 * 2 * 0.01)
-        assert [list((member.folder / "inputs").iterdir()) for member in world.members.values()] == [[], [], []]
+        assert [path.suffix for path in tmp_path.glob("*/inputs/*")] == [".pin"] * 3
         assert world.members["m0"].log == []
 
 

@@ -1,0 +1,174 @@
+"""Masked and chained jobs at a member that has adopted a snapshot which a quorum forged."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from node.base.codec import decode, encode
+from node.base.crypto import exchange_public_key
+from node.base.ports import Writes
+from node.engine.training.secure.keys import TERMS_CHANGED
+from node.engine.training.sums_log import delete_sums_logs
+from node.ledger.contracts.training import Leave, Phase, TrainingRound
+from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.ledger.contracts.training.state_keys import named_terms_key, round_key
+from node.ledger.memory import MemoryState
+from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
+from tests.unit.engine.training.test_chained import assert_centralized, chained, contributions, failure, reaching
+
+pytestmark = pytest.mark.virtual_time
+
+
+def replaced(world, old, new):
+    state = world.bench.state.values
+    assert any(old in value for value in state.values())
+    return {key: value.replace(old, new) for key, value in state.items()}
+
+
+def other_key(world):
+    return replaced(world, world.job.key_of("m1"), exchange_public_key(b"e" * 32))
+
+
+def other_participants(world):
+    return replaced(world, encode(world.job.terms), encode(replace(world.job.terms, participants=("m0", "m1"))))
+
+
+def other_weights(world):
+    weights = world.job.weights
+    return replaced(world, b"".join(map(encode, weights)), b"".join(map(encode, (weights[0], 1, 1, 1))))
+
+
+def no_masks(world):
+    options = replace(world.job.options, aggregation=replace(world.job.aggregation, secure=False))
+    return world.bench.state.values | {
+        f"training/{named_terms_key(world.id)}".encode(): encode(NamedTerms(named_terms(options)))
+    }
+
+
+async def adopt(world, state):
+    """Restart m0 with this state and no further blocks, and give it time to act."""
+    member = world.members["m0"]
+    await member.stop()
+    member.state, member.follow = MemoryState(), lambda: None
+    member.state.apply(Writes(tuple(sorted(state.items())), ()))
+    member.start()
+    await asyncio.sleep(10)
+
+
+async def before_second_update(world):
+    """Return when m0 has masked its first update, and has none for the open round 2."""
+    learner = world.members["m0"].learner
+    learner.takes_s = 1
+    world.approve(ROWS)
+    await world.until(in_phase(Phase.COMMITTING, 2))
+    learner.takes_s = 0
+    assert not list(world.members["m0"].folder.glob("inputs/*-2.sealed"))
+
+
+@pytest.mark.parametrize("forged", [other_key, other_participants, other_weights, no_masks])
+async def test_a_member_makes_no_update_under_other_terms(tmp_path, forged):
+    async with secure_world(tmp_path, rounds=3) as world:
+        await before_second_update(world)
+
+        await adopt(world, forged(world))
+
+        assert world.members["m0"].engine.status()["trouble"] == TERMS_CHANGED
+        assert not list(tmp_path.glob("m0/inputs/*-2.sealed"))
+
+
+async def test_an_ended_job_cannot_be_revived_without_masks(tmp_path):
+    async with secure_world(tmp_path, rounds=3) as world:
+        await before_second_update(world)
+        state = no_masks(world)
+        await world.finished()
+        await asyncio.sleep(10)
+        assert world.members["m0"].engine.job_keys.jobs() == []
+
+        await adopt(world, state)
+
+        assert world.members["m0"].engine.status()["trouble"] == TERMS_CHANGED
+
+
+async def test_a_job_that_was_approved_with_a_key_cannot_start_without_masks(tmp_path):
+    async with secure_world(tmp_path) as world:
+        await world.members["m0"].stop()
+        world.approve(ROWS)
+
+        await adopt(world, no_masks(world))
+
+        assert world.members["m0"].engine.status()["trouble"] == TERMS_CHANGED
+
+
+async def test_a_job_goes_on_without_a_pin_and_after_a_vote_and_a_departure(tmp_path):
+    """An earlier release made no pin, and a backup may predate it."""
+    async with secure_world(tmp_path, rounds=4, protocol=3) as world:
+        await before_second_update(world)
+        await world.members["m0"].stop()
+        (pin,) = tmp_path.glob("m0/inputs/*.pin")
+        content = pin.read_bytes()
+        pin.unlink()
+        world.upgrade()
+        world.take("m3", "leave", encode(Leave(world.id, "")))
+        world.members["m0"].start()
+
+        await assert_weighted_mean(world)
+        assert (world.record(4).candidates, pin.read_bytes()) == (("m0", "m1", "m2"), content)
+
+
+@pytest.mark.parametrize("forged", [other_key, other_participants, no_masks])
+async def test_a_member_sends_no_chained_sum_under_other_terms(tmp_path, forged):
+    async with chained(tmp_path, 3) as world:
+        await reaching(world, 10)
+
+        await adopt(world, forged(world))
+
+        assert (world.job.reason, contributions(world, "m0")) == ("m0 left: received-corrupt-data", 10)
+
+
+async def test_a_chained_job_has_no_sum_outside_the_log(tmp_path):
+    async with chained(tmp_path, 3) as world:
+        await reaching(world, 10)
+        state, key = world.bench.state.values, f"training/{round_key(world.id, 1)}".encode()
+        record = replace(decode(TrainingRound, state[key]), phase=Phase.COMMITTING, candidates=())
+
+        await adopt(world, state | {key: encode(record)})
+
+        assert (world.job.reason, contributions(world, "m0")) == ("m0 left: received-corrupt-data", 10)
+
+
+@pytest.mark.parametrize(("sums", "is_restored"), [(35, False), (10, True)])
+async def test_a_return_to_round_0_creates_no_new_log(tmp_path, sums, is_restored):
+    async with chained(tmp_path, 2) as world:
+        await reaching(world, sums)
+        member, first = world.members["m0"], dict(world.blocks[0].state)
+        await member.stop()
+        if is_restored:
+            delete_sums_logs(member.folder / "inputs")
+        await adopt(world, first)
+        assert list(member.folder.glob("inputs/*-0.sealed")), "it has made its statistics again"
+        second = dict(first)
+        for block in world.blocks:
+            second |= block.state
+            if f"training/{round_key(world.id, 1)}".encode() in second:
+                break
+
+        await adopt(world, {key: value for key, value in second.items() if value is not None})
+
+        assert (await failure(world), contributions(world, "m0")) == ("m0 left: input-lost", sums)
+
+
+async def test_the_first_log_survives_a_restart_before_the_job_starts(tmp_path):
+    async with chained(tmp_path, 2) as world:
+        member = world.members["m0"]
+        log = member.engine.sums_log(world.id, 1)
+        log.create()
+        world._tell()
+        await asyncio.sleep(1)
+        await member.stop()
+        member.start()
+        await asyncio.sleep(10)
+
+        assert log.read() == b""
+        world.approve()
+        await assert_centralized(world)
