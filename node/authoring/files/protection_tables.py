@@ -52,7 +52,7 @@ class AggregationTable(StrictModel):
     bits: Literal[8, 16] | None = None
     """The width of a value in updates and sums, except for buffers and very small models. Default: full precision.
 
-    16 halves a secure job's traffic, and suits up to about 16 participants. It needs protocol version 4, and excludes
+    16 halves a secure job's traffic, for at most 16 participants. It needs protocol version 4, and excludes
     `[privacy]`. 8 excludes `secure`.
     """
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)

@@ -139,6 +139,7 @@ WAITING_JOBS = pytest.mark.parametrize(
         (Aggregation(), {"cost": 5}, "need a max_update"),
         (replace(FIXED, bits=16), {"cost": 5}, "cannot use bits = 16"),
         (replace(SECURE, bits=16), {"cost": 5}, "cannot use bits = 16"),
+        (replace(SECURE, bits=16), {"count": 17, "minimum": 12}, "more than 16 participants"),
         (FIXED, {"cost": 0}, "privacy cost"),
         (FIXED, {"cost": 10**10 + 1}, "privacy cost"),
         (FIXED, {"cost": 5, "patience": 2}, "remove patience"),
