@@ -14,6 +14,7 @@ from node.api.data_versions import (
     delete_orphans,
     find_corruption,
     public_metadata,
+    read_lost,
     read_replicas,
     scan_versions,
     trail_fields,
@@ -344,7 +345,10 @@ class Data:
         return await exclude(self._session, name, column, ids, read_as)
 
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
-        """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks."""
+        """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks.
+
+        A registered data set that the vault lacks is a problem too, unless it was removed.
+        """
         vault = await self._session.vault()
         orphans = await run_in_thread(lambda: delete_orphans(vault))
         versions, damages = scan_versions(vault, name)
@@ -355,7 +359,9 @@ class Data:
         advance = progress_counter(progress, sum(version.plain_bytes for version in versions))
         for version in versions:
             problems += await run_in_thread(lambda version=version: _verify_version(vault, version, advance))  # type: ignore[misc]
-        return Verified(len(versions) + len(damages), tuple(problems), tuple(orphans))
+        lost = await run_in_thread(lambda: read_lost(self._session, name))
+        problems += [Problem(one.name, one.version, None, f"{one.message}: {one.advice()}") for one in lost]
+        return Verified(len(versions) + len(damages) + len(lost), tuple(problems), tuple(orphans))
 
     async def extract(
         self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress

@@ -1,8 +1,10 @@
 """Inspects the versions in the vault: their metadata, damage, orphaned chunks and replicas."""
 
+from contextlib import closing
 from typing import Any
 
 from node.api.session import Session
+from node.app.folder.lost_data import LostData, lost_data
 from node.app.folder.settings import Folder
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
@@ -33,6 +35,15 @@ def scan_versions(vault: Vault, name: str | None) -> tuple[list[Version], list[D
     records, short_name = vault.records_of(name)
     versions, damages = records.look(short_name)
     return (versions, damages) if versions or damages else ([records.version(short_name)], [])
+
+
+def read_lost(session: Session, name: str | None) -> list[LostData]:
+    """The registered data sets that the vault lacks; only `name`, if it is given. Blocks."""
+    folder, org = Folder(session.folder), session.settings.org_id
+    if not folder.ledger.exists():
+        return []
+    with closing(SqliteReader(folder.ledger, frozen=True)) as state:
+        return [one for one in lost_data(folder, org, state) if name in (None, one.name, f"{org}/{one.name}")]
 
 
 def delete_orphans(vault: Vault) -> list[OrphanCleanup]:

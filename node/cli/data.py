@@ -208,8 +208,9 @@ def verify(
 ) -> None:
     """Check the vault for missing or corrupted data.
 
-    Decrypts every chunk, including those of fetched data sets, and reports the damaged ones. Also deletes chunks left
-    behind by an interrupted `add --place` or `remove`. Nothing else is changed.
+    Decrypts every chunk, including those of fetched data sets, and reports the damaged ones, and registered data sets
+    that the vault has lost. Also deletes chunks left behind by an interrupted `add --place` or `remove`. Nothing else
+    is changed.
 
     Example: lepton data verify patients
     """

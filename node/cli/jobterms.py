@@ -5,7 +5,7 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
-from node.app.jobs.terms import describe_terms
+from node.app.jobs.terms import describe_terms, sharing_members
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table
 from node.cli.boosting import activity, constraint_rows
@@ -76,6 +76,7 @@ def _participant(job: Job, org: str) -> tuple[object, ...]:
     weights = job["rows"] if job.get("boosting") and job["weights"] else job["weights"]
     if job["aggregation"]["rule"] != "fedavg":
         weights = dict.fromkeys(weights, 1)
+    weights = {one: weights[one] for one in sharing_members(job) if one in weights}
     weight = f"{weights[org] / sum(weights.values()):.0%}" if org in weights else ""
     data = ", ".join(f"{used['data']} version {used['version']}" for used in job["used"].get(org, ()))
     return org, _status(job, org), job["rows"].get(org), weight, data

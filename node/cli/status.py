@@ -67,7 +67,10 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         ("protocol", f"version {status['protocol']}"),
     ]
     consensus = daemon.agreement
-    if consensus is not None:
+    if consensus is not None and daemon.silent_because is not None and consensus.height <= status["height"]:
+        # The members of an earlier height may not be today's.
+        rows.append(("consensus", "catching up"))
+    elif consensus is not None:
         connected = {peer.org for peer in daemon.peers if peer.connected} | {status["org"]}
         present = len(connected & set(consensus.members))
         rows.append(("members", f"{len(consensus.members)} (quorum {consensus.quorum}, {present} connected)"))

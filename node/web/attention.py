@@ -14,6 +14,8 @@ from node.engine.tasks import TaskStore
 from node.web.members import applicants
 
 SECOND_APPROVAL = "Waiting for a second approver: {what}"
+STUDY_PROPOSED = "{by} proposed a study: {study}"
+STUDY_AMENDED = "{by} proposed an amendment to a study: {study}"
 STUDY_PAUSED = "A study is paused after an opt-out: {study}"
 
 
@@ -95,7 +97,9 @@ def needs(
         Need(STUDY_PAUSED, {"study": one["name"]}, f"/studies/{one['id']}")
         if one.get("paused")
         else Need(
-            "{by} proposed a study: {study}", {"by": one["proposer"], "study": one["name"]}, f"/studies/{one['id']}"
+            STUDY_AMENDED if one.get("amends") else STUDY_PROPOSED,
+            {"by": one["proposer"], "study": one["name"]},
+            f"/studies/{one['id']}",
         )
         for one in studies
     ]

@@ -33,6 +33,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
     study, org = await member.studies.get(request.path_params["study"]), (await member.status())["org"]
     translate = Translations(language_of(request))
     plan = None if study["plan"] is None else parse_plan(study["plan"])
+    amends = study["amends"] if study["state"] == "proposed" else None
     columns, unit = ({}, None) if plan is None else (plan.columns, plan.unit)
     return PageData(
         "study.html",
@@ -41,6 +42,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
             "study": study,
             "org": org,
             "plan": plan,
+            "amended": await member.studies.get(amends) if amends else None,
             "columns": [
                 (name, column, "; ".join(_describe(column, translate, is_unit=name == unit)))
                 for name, column in columns.items()

@@ -78,6 +78,15 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
         assert known == [("study-approved", "", "ledger"), *[("query-answered", "", "ledger")] * 2]
 
 
+async def test_an_approval_names_the_columns_that_it_leaves_out():
+    async with study_cluster(2, analyst=False) as bench, client(owner := bench.cluster["m2"]) as member:
+        await member.studies.approve((await bench.propose()).hex(), "rows.csv", omit=["age"])
+
+        (approval,) = await entries(owner, "study-approved")
+
+        assert "omitted columns: age" in approval["details"]
+
+
 async def test_queries_name_the_version_on_which_a_study_resumed_and_who_accepted_it(tmp_path):
     async with study_cluster(2, analyst=False) as bench, client(bench.cluster["m2"], say=print) as member:
         owner = bench.cluster["m2"]

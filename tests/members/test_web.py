@@ -21,7 +21,7 @@ from node.ledger.contracts.access import Ask, Grant
 from node.ledger.contracts.agreements import Operation, Terms
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose
-from node.ledger.contracts.training import Approve, JobTerms
+from node.ledger.contracts.training import Approve, JobTerms, Leave
 from node.local.plan import read_scenario
 from node.operator import OperatorServer
 from node.testing.cluster import Cluster
@@ -182,6 +182,24 @@ async def test_a_job_of_three_at_version_1_names_the_absent_member_and_advises_t
 
         assert re.search("waiting for [^<]*m3", text)
         assert "lepton network upgrade" in text
+
+
+async def test_the_pages_of_a_job_say_that_this_member_has_left_it():
+    async with Cluster(members=4, network="memory") as cluster, dashboard(cluster) as (member, _, browser):
+        terms = JobTerms("heart", "tests", ("m1", "m2", "m3"), 1, 2, b"{}", progress_deadline_ms=HOUR_MS // 6)
+        id_ = (await cluster["m2"].submit("training", *encoded_proposal(terms))).receipt.transaction
+        for org, rows in (("m1", 500), ("m2", 100), ("m3", 100)):
+            await say(cluster, org, "training", "approve", Approve(id_, ZERO_DIGEST, rows))
+        assert "/do/jobs.leave" in (await browser.open(f"/jobs/{id_.hex()}"))[2]
+
+        await say(cluster, "m1", "training", "leave", Leave(id_, "Consent ended."))
+        await cluster.until(lambda: "m1" in member.up.backend.jobs(id_)[0]["left_out"])
+
+        page, overview = [(await browser.open(f"{path}?again=1"))[2] for path in (f"/jobs/{id_.hex()}", "/")]
+        assert all("no longer takes part in this job" in text for text in (page, overview))
+        assert '<dd>200 <span class="quiet">/ 700</span>' in page
+        assert "<dt>Participants</dt><dd>m2, m3</dd>" in page
+        assert "/do/jobs.leave" not in page
 
 
 async def test_a_form_publishes_after_its_question_was_answered():

@@ -9,6 +9,8 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import Member
+from node.app.admin.daemon_status import daemon_info
+from node.app.admin.doctor import examine, gather
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.settings import Settings, write_settings
@@ -17,12 +19,14 @@ from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.cli.main import lepton
+from node.cli.status import _status_rows
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
 from node.operator import DaemonUnreachable
 from node.testing.cluster import Cluster
+from tests.members.test_web import dashboard
 from tests.members.test_withdrawal_outages import LOGISTIC, network_job
 from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, client, grant, say, use_held_keys
@@ -71,6 +75,18 @@ async def test_ending_only_an_amendment_names_the_version_that_stays_active(org,
 
             assert (await member.studies.get(study.hex()))["state"] == "active"
         assert outcome.notes[-1].endswith(f"lepton study withdraw {study.hex()[:8]}")
+
+
+async def test_the_dashboard_says_that_an_amendment_revives_a_study_that_this_member_ended():
+    async with study_cluster(2, analyst=False) as bench, dashboard(bench.cluster) as (_, _, browser):
+        study = await bench.start()
+        await bench.submit(M1, "studies", "withdraw", studies.Withdraw(study, "Consent ended."))
+        amendment = await bench.propose(amends=study)
+
+        overview, page = [(await browser.open(path))[2] for path in ("/", f"/studies/{amendment.hex()}")]
+
+        assert "proposed an amendment to a study" in overview
+        assert "That study has ended (m1 withdrew: Consent ended.)" in page
 
 
 async def test_a_pending_refusal_leaves_a_query_that_has_started():
@@ -145,6 +161,45 @@ async def test_the_list_of_data_sets_names_imported_copies_and_deleted_data(tmp_
 
         assert "an approval made: export-" in listed.output
         assert "No longer in your vault: rows" in listed.output
+
+
+async def test_data_that_a_restored_vault_lacks_is_reported_until_it_is_added_again(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(owner := cluster[M2]) as member:
+        use_held_keys(member, owner)
+
+        async def reported():
+            findings = [one.says for one in examine(await gather(owner.folder.root)) if one.area == "data"]
+            return findings, [(one.name, one.version) for one in (await member.data.verify()).problems]
+
+        await add_rows(cluster, DATA, "a\n1\n", tmp_path)
+        backup = shutil.copytree(owner.folder.vault, tmp_path / "backup")
+        await add_rows(cluster, DATA, "a\n2\n", tmp_path)
+        await add_rows(cluster, "m2/more", "a\n3\n", tmp_path)
+        await add_rows(cluster, "m1/theirs", "a\n4\n", tmp_path)
+        assert await reported() == ([], [])
+
+        shutil.rmtree(owner.folder.vault)
+        shutil.copytree(backup, owner.folder.vault)
+
+        findings, problems = await reported()
+        assert problems == [("more", 1), ("rows", 2)]
+        assert findings == [f"the ledger lists version {n} of {name}, but the vault lacks it" for name, n in problems]
+
+        await add_rows(cluster, DATA, "a\n2\n", tmp_path)
+        await add_rows(cluster, "m2/more", "a\n3\n", tmp_path)
+        await member.data.remove("more")
+        assert await reported() == ([], [])
+
+
+async def test_the_status_of_a_member_that_is_catching_up_omits_the_members_of_an_earlier_height():
+    async with Cluster(2, network="memory") as cluster:
+        status = cluster[M1].up.backend.status()
+    stale = status | {"height": status["agreement"]["height"] + 66, "silent_because": "the vote log is missing"}
+
+    current, behind = (dict(_status_rows(one, daemon_info(one))) for one in (status, stale))
+
+    assert "members" in current
+    assert (behind.get("members"), behind["consensus"]) == (None, "catching up")
 
 
 async def test_a_restored_member_voids_its_links_and_pauses_until_a_new_block():

@@ -123,7 +123,7 @@ def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collectio
             "use more data, or drop fewer rows"
         )
     missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
-    notes = [*table.notes, *_column_notes(table, missing, plan.k)]
+    notes = [*table.notes, *_column_notes(table, missing, plan.k, choices.omit)]
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
     incomplete = tuple(name for name, rows in missing.items() if rows)
@@ -258,9 +258,9 @@ def _remedies(
     return notes
 
 
-def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int) -> list[str]:
+def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitted: Collection[str]) -> list[str]:
     notes, rows = [], int(table.kept.sum())
-    if empty := [name for name in missing if missing[name].bit_count() == rows]:
+    if empty := [name for name in missing if name not in omitted and missing[name].bit_count() == rows]:
         notes.append(f"every value of {listed(empty)} is missing, so models with it use no rows of this site")
     isolating = []
     for name, numbers in table.frame.numbers.items():

@@ -12,14 +12,17 @@ from typing import Any, Final
 import structlog
 
 from node import __version__
+from node.analytics.data.choices import Choices
+from node.analytics.errors import AnalyticsError
 from node.app.folder.audit_facts import Fact, Facts
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
+from node.app.folder.study_records import StudyRecords
 from node.app.folder.withdrawals import PENDING, withdrawal_of
-from node.base.codec import decode
+from node.base.codec import DecodeError, decode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, data_owner
 from node.engine.capability import Capability
-from node.ledger.contracts import tasks
+from node.ledger.contracts import studies, tasks
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -39,10 +42,11 @@ log = structlog.get_logger()
 class Auditor(Capability):
     """A use or a consent is recorded before it happens, and does not happen otherwise. A withdrawal never waits."""
 
-    def __init__(self, facts: Facts, *, is_restored: bool) -> None:
+    def __init__(self, facts: Facts, open_records: Callable[[], StudyRecords], *, is_restored: bool) -> None:
         """`is_restored` says that the vote log is missing, as after a restore from a backup."""
         self._trail = AuditTrail(facts.folder)
         self._facts = facts
+        self._open_records = open_records
         self._recorded: dict[str, None] = {}
         """The `ref` of the latest uses, which saves searching the trail in each round."""
         self._lock = threading.Lock()
@@ -59,6 +63,8 @@ class Auditor(Capability):
         attempt, writing = secrets.token_hex(8), None
         if withdrawal_of(contract, method, payload) is None:
             event, fields = self._facts.call(contract, method, payload)
+            if event == "study-approved":
+                fields["omitted_columns"] = await asyncio.to_thread(self._omitted, payload)
             await self._require(event, attempt=attempt, **fields)
         else:
             # The task starts after `send` has put the withdrawal into force.
@@ -129,6 +135,14 @@ class Auditor(Capability):
             self._recorded[ref] = None
             if len(self._recorded) > REMEMBERED_MAX:
                 del self._recorded[next(iter(self._recorded))]
+
+    def _omitted(self, approval: bytes) -> list[str] | None:
+        """The columns that an approval of a study leaves out; None if there are none, or it has no record. Blocks."""
+        with suppress(DecodeError, AnalyticsError, OSError):
+            call = decode(studies.Approve, approval)
+            stored = self._open_records().choices(call.study, call.data)
+            return list(Choices.model_validate_json(stored.choices).omit) or None
+        return None
 
     async def _record_withdrawal(self, contract: str, method: str, payload: bytes, attempt: str) -> None:
         event, fields = self._facts.call(contract, method, payload)

@@ -21,11 +21,20 @@ from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
+from node.app.folder.study_records import StudyRecords
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
 from node.common.versions import installed_cel_version
-from node.edge.storage import FileVoteLog, LastNonce, MemberKeys, SnapshotFiles, SqliteStore, make_private_folder
+from node.edge.storage import (
+    FileSealer,
+    FileVoteLog,
+    LastNonce,
+    MemberKeys,
+    SnapshotFiles,
+    SqliteStore,
+    make_private_folder,
+)
 from node.edge.telemetry import SystemEntropy
 from node.engine.capability import Capability
 from node.engine.duties import Duties
@@ -203,7 +212,11 @@ class LedgerNode(ABC):
             last=last_nonce.value,
             keep=last_nonce.keep,
         )
-        self.auditor = Auditor(Facts(self.org, self._folder, self.store.state), is_restored=replica.silence is None)
+        self.auditor = Auditor(
+            Facts(self.org, self._folder, self.store.state),
+            lambda: StudyRecords(self._folder.approvals, FileSealer(*self._keys.data)),
+            is_restored=replica.silence is None,
+        )
         self._transactions = Transactions(self.engine, self.submitter, self.auditor)
         self.duties = Duties(
             self.org,

@@ -51,14 +51,20 @@ def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) 
         rule = translate("in proportion to rows, but at most {factor} times an equal share", factor=f"{cap:g}")
     if not job.get("weights"):
         return rule
-    weights = job["weights"]
-    shares = {org: weights[org] / sum(weights.values()) for org in orgs}
+    orgs, weights = sharing_members(job), job["weights"]
+    shares = {org: weights[org] / sum(weights[one] for one in orgs) for org in orgs}
     by_rows = {org: rows[org] / sum(rows[one] for one in orgs) for org in orgs}
     text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
     if all(abs(shares[org] - by_rows[org]) < 0.01 for org in orgs):
         return text
     listed = ", ".join(f"{share:.0%}" for share in by_rows.values())
     return translate("{weights} (shares of the rows: {shares})", weights=text, shares=listed)
+
+
+def sharing_members(job: Mapping[str, Any]) -> list[str]:
+    """The participants among which the weight is shared: while the job runs, only those that still take part."""
+    gone = job.get("left_out", ()) if job.get("state") in ("preparing", "training") else ()
+    return [org for org in job["participants"] if org not in gone]
 
 
 def _optimizer(optimizer: Mapping[str, Any], translate: Translate) -> Iterator[str]:

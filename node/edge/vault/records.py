@@ -149,9 +149,12 @@ class Records:
 
     def next_number(self, name: str) -> int:
         """The number for a new version. Numbers of deleted versions are not used again."""
+        return max([self.last_at_removal(name), *self.numbers(name)]) + 1
+
+    def last_at_removal(self, name: str) -> int:
+        """The highest number that was in use when a version was last deleted; 0 if none has been."""
         marker = self._folder / name / "last"
-        removed = int(marker.read_text()) if marker.exists() else 0
-        return max([removed, *self.numbers(name)]) + 1
+        return int(marker.read_text()) if marker.exists() else 0
 
     def keep(self, version: Version) -> None:
         """Write or replace a version's record. Raises `OSError`."""

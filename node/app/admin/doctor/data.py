@@ -1,9 +1,15 @@
-"""Findings about data sets that older Lepton versions shared under a grant that does not allow it."""
+"""Findings about data sets: lost ones, and those that older Lepton versions shared without a fitting grant."""
 
 from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
+
+
+def missing_data(snapshot: Snapshot) -> Iterator[Finding]:
+    """Registered data sets that the vault lacks."""
+    for lost in () if snapshot.ledger is None else snapshot.ledger.lost_data:
+        yield Finding("data", Severity.PROBLEM, lost.message, lost.advice(snapshot.lepton))
 
 
 def released_data(snapshot: Snapshot) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.clocks import clocks
 from node.app.admin.doctor.compute import compute
-from node.app.admin.doctor.data import released_data
+from node.app.admin.doctor.data import missing_data, released_data
 from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
@@ -54,6 +54,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         training,
         compute,
         waiting,
+        missing_data,
         released_data,
         sources,
         programs,

@@ -24,6 +24,7 @@ from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, Ledge
 from node.app.admin.doctor.sources import probe_sources
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
+from node.app.folder.lost_data import LostData, lost_data
 from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
@@ -170,6 +171,7 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
                     _ledger(reader, org),
                     stored_keys=_stored_keys(folder, reader, org, damaged),
                     folder_has_keys=_has_keys(folder, reader, org),
+                    lost_data=_lost_data(folder, reader, org, damaged),
                 )
                 blocks, per_day = ledger.height, _blocks_per_day(reader)
             finally:
@@ -229,6 +231,14 @@ def _stored_keys(folder: Folder, reader: SqliteReader, org: OrgId, damaged: list
         return () if card is None else tuple(name.name.lower() for name in read_stored_keys(folder.root, card.body))
     except FileError as error:
         damaged.append(str(error))
+        return ()
+
+
+def _lost_data(folder: Folder, reader: SqliteReader, org: OrgId, damaged: list[str]) -> tuple[LostData, ...]:
+    try:
+        return tuple(lost_data(folder, org, reader))
+    except (OSError, ValueError) as error:
+        damaged.append(f"cannot compare the vault with the ledger: {error}")
         return ()
 
 

@@ -6,6 +6,7 @@ from typing import Literal
 from node import __version__
 from node.app.admin.daemon_status import DaemonInfo
 from node.app.daemon.queries.grants import Exposure
+from node.app.folder.lost_data import LostData
 from node.ledger.protocol import LATEST
 from node.ml.devices import DeviceReport
 
@@ -85,6 +86,8 @@ class LedgerInfo:
     """The kinds of new keys that wait for `lepton keys activate`."""
     folder_has_keys: bool = False
     """Whether the folder's card and its record of stored keys cover all keys of the newest card."""
+    lost_data: tuple[LostData, ...] = ()
+    """This member's registered data sets that its vault lacks."""
 
 
 @dataclass(frozen=True, slots=True)

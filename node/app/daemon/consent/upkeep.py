@@ -52,7 +52,8 @@ class ConsentUpkeep(Capability):
     def void_links(self) -> None:
         """End all links and tokens if the vote log is lost: a backup has those that were revoked since."""
         if self.replica.silence is None and (names := self.users.revoke_all()):
-            log.warning("dashboard links voided after a restore, and tokens too; see lepton user renew", users=names)
+            advice = "lepton user renew NAME --link, or --token"
+            log.warning("dashboard links voided after a restore, and tokens too", users=names, to_reissue=advice)
 
     async def run(self) -> None:
         had_log = self.replica.silence is not None

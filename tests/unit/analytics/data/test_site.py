@@ -184,6 +184,14 @@ def test_notes_warn_about_two_owners_and_nearly_constant_columns():
     assert "every value of 'y' is missing" in notes
 
 
+def test_an_omitted_column_is_not_reported_as_empty():
+    source = table({"x": [*range(22)], "y": [*range(22)]})
+
+    site = open_site(source, plan_of({"x": NUMERIC, "y": NUMERIC}), Choices(omit=("y",)))
+
+    assert "every value" not in "\n".join(site.notes)
+
+
 def test_site_needs_k_rows():
     with pytest.raises(AnalyticsError, match="needs at least 5"):
         open_site(table({"x": [1, 2]}), plan_of({"x": NUMERIC}))

@@ -36,6 +36,7 @@ def test_averaging_is_described_with_all_of_its_settings():
     [
         ({}, "in proportion to rows, but at most 1.5 times an equal share: a 17%, b 33%, c 50% (shares of the rows: 10%, 20%, 70%)"),  # noqa: E501
         ({"weight_cap": 1000}, "in proportion to rows: a 10%, b 20%, c 70%"),
+        ({"weight_cap": 1000, "state": "training", "left_out": {"c": ""}}, "in proportion to rows: a 33%, b 67%"),
         ({"weight_cap": 1}, "equal"),
         ({"aggregation": JOB["aggregation"] | {"rule": "median"}}, "equal"),
     ],
