@@ -139,7 +139,6 @@ WAITING_JOBS = pytest.mark.parametrize(
         (Aggregation(), {"cost": 5}, "need a max_update"),
         (replace(FIXED, bits=16), {"cost": 5}, "cannot use bits = 16"),
         (replace(SECURE, bits=16), {"cost": 5}, "cannot use bits = 16"),
-        (replace(SECURE, bits=16), {"count": 17, "minimum": 12}, "more than 16 participants"),
         (FIXED, {"cost": 0}, "privacy cost"),
         (FIXED, {"cost": 10**10 + 1}, "privacy cost"),
         (FIXED, {"cost": 5, "patience": 2}, "remove patience"),
@@ -160,6 +159,16 @@ def test_16_bits_are_rejected_with_the_same_words_until_protocol_version_4(aggre
         bench.call("m0", "propose-with-aggregation", proposal)
     bench.upgrade()
     bench.call("m0", "propose-with-aggregation", proposal)
+
+
+def test_secure_16_bit_jobs_have_at_most_16_participants():
+    terms = JobTerms("job", "tests", (), 1, 12, b"")
+    proposal = AggregationTerms(LeafTerms(terms, 256, None), replace(SECURE, bits=16))
+    orgs = [f"m{at:02}" for at in range(17)]
+
+    ContractBench(TRAINING, orgs[:16]).call("m00", "propose-with-aggregation", proposal)
+    with pytest.raises(Exception, match="more than 16 participants"):
+        ContractBench(TRAINING, orgs).call("m00", "propose-with-aggregation", proposal)
 
 
 def test_a_job_for_all_members_is_validated_against_their_number():
