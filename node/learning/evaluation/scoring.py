@@ -1,9 +1,8 @@
 """Scores a model with standard errors, and compares two models on the same rows.
 
-The rows are dealt into `BLOCKS` random blocks that keep groups together, and each block yields one replicate of each
-metric. For a label's built-in metrics, these are the pseudo-values of the delete-a-group jackknife (Kott 2001). Other
-metrics need a pass of the model, so they are computed on each block alone: the method of random groups (Wolter 2007,
-chapter 2). Either way, the standard error is that of the replicates' mean, and two models' replicates are paired.
+A label's built-in metrics have closed forms, in `metrics.influence`. Other metrics need a pass of the model, so they
+are computed on each of `BLOCKS` random blocks that keep groups together: the method of random groups (Wolter 2007,
+chapter 2). Either way, a metric has error terms whose squares add up to its variance. Two models' terms are paired.
 """
 
 import math
@@ -22,6 +21,7 @@ from node.learning.data.persons import is_published_count, with_persons
 from node.learning.data.rows import Floats, Mask, Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
+from node.learning.metrics.influence import Groups, error_terms
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
 from node.learning.spec.job import JobSpec
@@ -32,18 +32,16 @@ from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, 
 from node.ml.ports import LearnerError
 
 BLOCKS: Final = 20
-T_95: Final = 2.093
-"""The 97.5th percentile of Student's t distribution with `BLOCKS` - 1 degrees of freedom."""
 _PER_CLASS_METRICS: Final = ("auc", "f1", C_INDEX)
 
 
 @dataclass(frozen=True, slots=True)
 class Scores:
-    """A model's report, with the replicates that a paired comparison needs."""
+    """A model's report, with the error terms that a paired comparison needs."""
 
     report: ModelReport
-    replicates: Floats | None
-    """The replicates of the selection metric, if every block has one."""
+    terms: Floats | None
+    """The error terms of the selection metric, if it has a standard error."""
 
 
 def report_on(
@@ -129,19 +127,17 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
     recipe, selection = preprocessing.recipe, JobSpec.from_json(preprocessing.recipe.model_dump(mode="json")).selection
     backend = backend_for(recipe)
     evaluation, outputs = backend.score((preprocessing, parameters), rows)
-    values, replicates = _values(recipe, evaluation, outputs), {}
+    values, terms = _values(recipe, evaluation, outputs), {}
     distinct, ranks = np.unique(groups, return_inverse=True)
     # A program that splits its own data cannot evaluate a part of it.
     if len(distinct) >= BLOCKS and (rows.examples is None or rows.examples.own_split() is None):
-        blocks = [ranks % BLOCKS == block for block in range(BLOCKS)]
         if outputs is not None and rows.labels is not None:
-            paired, masks = _outputs_by_block(preprocessing, parameters, rows, outputs, blocks)
+            closed = error_terms(recipe, *_grouped_outputs(preprocessing, parameters, rows, outputs, ranks))
             built_in = _values(recipe, backend.measure(recipe, outputs), outputs)
             # A program's `evaluate` may return its own metric under the name of a built-in one.
-            standard = {name: value for name, value in values.items() if built_in.get(name) == value}
-            replicates = _jackknife(recipe, paired, masks, standard)
-        if values.keys() - replicates.keys():
-            replicates = _random_groups(preprocessing, parameters, rows, blocks, values) | replicates
+            terms = {name: closed[name] for name, value in values.items() if built_in.get(name) == value}
+        if values.keys() - terms.keys():
+            terms = _random_groups(preprocessing, parameters, rows, ranks, values) | terms
     fewest = evaluation.fewest if selection.name in _PER_CLASS_METRICS else None
     has_enough_rows = (
         rows.count >= REPORTED_ROWS_MIN
@@ -149,24 +145,25 @@ def score(preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: H
         and selection.name in values
         and (fewest is None or fewest >= REPORTED_CLASS_ROWS_MIN)
     )
-    metrics = {name: Estimate(value, _standard_error(replicates.get(name))) for name, value in values.items()}
+    metrics = {name: Estimate(value, _standard_error(terms.get(name))) for name, value in values.items()}
     report = ModelReport(rows.count, selection.name, selection.maximize, has_enough_rows, metrics)
     if outputs is not None and recipe.is_classification:
         pairs = outputs.labels, outputs.predictions
         report = replace(report, roc=roc_points(*pairs), calibration=calibration_bins(*pairs))
-    return Scores(report, replicates.get(selection.name))
+    return Scores(report, terms.get(selection.name))
 
 
 def compare(scores: Mapping[ModelName, Scores], model: ModelName, baseline: ModelName) -> Difference:
-    """Compare two models that were scored on the same rows and groups, with a paired t-test on their replicates."""
+    """Compare two models that were scored on the same rows and groups, with a paired t-test on their error terms."""
     first, second = scores[model], scores[baseline]
     if first.report.headline is None or second.report.headline is None:
         return Difference(model, baseline, None, "too_few_rows")
-    paired = None if first.replicates is None or second.replicates is None else first.replicates - second.replicates
+    one, other = first.terms, second.terms
+    paired = None if one is None or other is None or len(one) != len(other) else one - other
     estimate = Estimate(first.report.headline.value - second.report.headline.value, _standard_error(paired))
-    if estimate.standard_error is None or not first.report.has_enough_rows:
+    if paired is None or estimate.standard_error is None or not first.report.has_enough_rows:
         return Difference(model, baseline, estimate, "too_few_rows")
-    if abs(estimate.value) <= T_95 * estimate.standard_error:
+    if abs(estimate.value) <= _t_95(len(paired) - 1) * estimate.standard_error:
         return Difference(model, baseline, estimate, "inconclusive")
     return Difference(model, baseline, estimate, "better" if (estimate.value > 0) == first.report.maximize else "worse")
 
@@ -189,44 +186,34 @@ def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
         return None
 
 
-def _outputs_by_block(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, outputs: LabelledOutputs, blocks: Sequence[Mask]
-) -> tuple[LabelledOutputs, Sequence[Mask]]:
-    """Outputs with a mask of each block's. If a program may have reordered them, each block is computed on its own."""
+def _grouped_outputs(
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, outputs: LabelledOutputs, groups: Groups
+) -> tuple[LabelledOutputs, Groups]:
+    """Outputs with the group of each. If a program may have reordered them, blocks take the place of groups."""
     if rows.examples is None or not (rows.examples.has_own_collate or rows.examples.is_stream):
-        return outputs, blocks
+        return outputs, groups
     backend = backend_for(preprocessing.recipe)
-    parts = [backend.outputs((preprocessing, parameters), rows.part(np.flatnonzero(block))) for block in blocks]
+    parts = [backend.outputs((preprocessing, parameters), block) for block in _blocks(rows, groups)]
     joined = LabelledOutputs(*map(np.concatenate, zip(*((one.labels, one.predictions) for one in parts), strict=True)))
-    owners = np.repeat(np.arange(BLOCKS), [len(part.labels) for part in parts])
-    return joined, [owners == block for block in range(BLOCKS)]
-
-
-def _jackknife(
-    recipe: Recipe, outputs: LabelledOutputs, blocks: Sequence[Mask], values: Mapping[str, float]
-) -> dict[str, Floats]:
-    measure = backend_for(recipe).measure
-    parts = (LabelledOutputs(outputs.labels[~block], outputs.predictions[~block]) for block in blocks)
-    rests = [_values(recipe, measure(recipe, part), part) for part in parts]
-    return {name: BLOCKS * values[name] - (BLOCKS - 1) * rest for name, rest in _by_metric(rests, values).items()}
+    return joined, np.repeat(np.arange(BLOCKS), [len(part.labels) for part in parts])
 
 
 def _random_groups(
-    preprocessing: Preprocessing, parameters: bytes, rows: Rows, blocks: Sequence[Mask], names: Collection[str]
+    preprocessing: Preprocessing, parameters: bytes, rows: Rows, groups: Groups, names: Collection[str]
 ) -> dict[str, Floats]:
+    """The error terms of each metric that is defined in every block."""
     recipe, model = preprocessing.recipe, (preprocessing, parameters)
     try:
-        scored = (backend_for(recipe).score(model, rows.part(np.flatnonzero(block))) for block in blocks)
-        parts = [_values(recipe, evaluation, outputs) for evaluation, outputs in scored]
+        parts = [_values(recipe, *backend_for(recipe).score(model, block)) for block in _blocks(rows, groups)]
     except ProgramError:
         # The program evaluated all rows, but a block may be too small for it or lack a class.
         return {}
-    return _by_metric(parts, names)
+    found = {name: np.array([part[name] for part in parts]) for name in names if all(name in part for part in parts)}
+    return {name: (values - values.mean()) / math.sqrt(BLOCKS * (BLOCKS - 1)) for name, values in found.items()}
 
 
-def _by_metric(parts: Sequence[Mapping[str, float]], names: Collection[str]) -> dict[str, Floats]:
-    """The values of each metric that is defined in every part."""
-    return {name: np.array([part[name] for part in parts]) for name in names if all(name in part for part in parts)}
+def _blocks(rows: Rows, groups: Groups) -> Iterator[Rows]:
+    return (rows.part(np.flatnonzero(groups % BLOCKS == block)) for block in range(BLOCKS))
 
 
 def _values(recipe: Recipe, evaluation: Evaluation, outputs: LabelledOutputs | None) -> dict[str, float]:
@@ -237,5 +224,10 @@ def _values(recipe: Recipe, evaluation: Evaluation, outputs: LabelledOutputs | N
     return {name: value for name, value in values.items() if value is not None and math.isfinite(value)}
 
 
-def _standard_error(replicates: Floats | None) -> float | None:
-    return None if replicates is None else float(replicates.std(ddof=1)) / math.sqrt(BLOCKS)
+def _standard_error(terms: Floats | None) -> float | None:
+    return error if terms is not None and math.isfinite(error := float(np.linalg.norm(terms))) else None
+
+
+def _t_95(freedom: int) -> float:
+    """The 97.5th percentile of Student's t distribution, within 0.001 (Abramowitz and Stegun 1964, 26.7.5)."""
+    return 1.96 + 2.3723 / freedom + 2.8225 / freedom**2

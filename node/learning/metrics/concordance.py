@@ -35,3 +35,21 @@ def concordance_index(times: Floats, events: Mask, risks: Floats) -> float | Non
         first = np.searchsorted(later, earlier - earlier % size)
         halves += int((np.searchsorted(later, earlier) + np.searchsorted(later, earlier, "right") - 2 * first).sum())
     return halves / (2 * pairs)
+
+
+def concordance_influence(times: Floats, events: Mask, risks: Floats) -> Floats:
+    """The derivative of `concordance_index` by each row's weight, from the pairs that the row is in."""
+    ranks = 2 * np.unique(times, return_inverse=True)[1] + ~events
+    risk_ranks, size = np.unique(risks, return_inverse=True)[1], len(risks)
+    concordant, pairs = np.zeros(size), np.zeros(size)
+    for bit in range(int(ranks.max()).bit_length()):
+        is_later, starts = (ranks >> bit) & 1 == 1, (ranks >> (bit + 1)) * size
+        is_earlier = events & ~is_later
+        # An event counts the later rows with a lower risk, and a later row the events with a higher one.
+        for own, other, order in ((is_earlier, is_later, risk_ranks), (is_later, is_earlier, size - 1 - risk_ranks)):
+            keys, others = (starts + order)[own], np.sort((starts + order)[other])
+            first = np.searchsorted(others, starts[own])
+            concordant[own] += (np.searchsorted(others, keys) + np.searchsorted(others, keys, "right")) / 2 - first
+            pairs[own] += np.searchsorted(others, starts[own] + size) - first
+    influence: Floats = 2 * (concordant - pairs * concordant.sum() / pairs.sum()) / pairs.sum()
+    return influence

@@ -107,6 +107,11 @@ def root_mean_squared_error(labels: Floats, predictions: Floats) -> float | None
     return float(np.sqrt(np.square(labels - predictions).mean())) if len(labels) else None
 
 
+def probability_bins(probabilities: Floats) -> np.ndarray[Any, np.dtype[np.int64]]:
+    """Return the bin of each probability in the calibration error."""
+    return np.clip((probabilities * BINS).astype(np.int64), 0, BINS - 1)
+
+
 def _average_precision(targets: Mask, scores: Floats) -> float:
     # Rows with equal scores pass a threshold together.
     _, ranks, rows = np.unique(-scores, return_inverse=True, return_counts=True)
@@ -126,6 +131,5 @@ def _log_loss(true_class_probabilities: Floats) -> float:
 
 def _calibration_error(outcomes: Mask, probabilities: Floats) -> float:
     """Expected calibration error (Guo et al. 2017, equation 3)."""
-    bins = np.clip((probabilities * BINS).astype(np.int64), 0, BINS - 1)
-    residuals = np.bincount(bins, outcomes - probabilities, BINS)
+    residuals = np.bincount(probability_bins(probabilities), outcomes - probabilities, BINS)
     return float(np.abs(residuals).sum() / len(probabilities))

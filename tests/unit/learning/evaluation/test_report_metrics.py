@@ -33,6 +33,8 @@ def test_a_networks_metric_is_in_the_labels_units(tmp_path, label, column, name,
     labels = np.loadtxt(data, delimiter=",", skiprows=1, usecols=column)
     assert estimate.value == pytest.approx(oracle(labels, predict(model, data)))
     assert estimate.standard_error > 0
+    data.write_text(HEADER + "".join(sorted(tree_rows(0).splitlines(keepends=True))))
+    assert report_on(model, data).metrics[name].standard_error == pytest.approx(estimate.standard_error, rel=1e-4)
 
 
 @pytest.mark.parametrize("labels", [[], [0, 0], [1, 1]])
