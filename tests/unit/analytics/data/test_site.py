@@ -189,6 +189,7 @@ def test_an_omitted_column_is_not_reported_as_empty():
 
     site = open_site(source, plan_of({"x": NUMERIC, "y": NUMERIC}), Choices(omit=("y",)))
 
+    assert "you leave out 'y'" in "\n".join(site.notes)
     assert "every value" not in "\n".join(site.notes)
 
 
