@@ -27,12 +27,15 @@ from node.cli.draft_options import (
 )
 from node.cli.progress import byte_bar
 from node.cli.table import print_notes
+from node.common.units import counted
 from node.learning.spec.families import DRAFTABLE
 from node.ledger.contracts.training import PARTICIPANTS_MAX
 
 if TYPE_CHECKING:
     # For annotations only: loads pyarrow.
     from node.authoring.drafts.columns import Input
+
+CLASSES_SHOWN = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +192,8 @@ def _from_table(
     print_notes(draft.job.notes)
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
     inputs = draft.job.inputs if epsilon is None else draft.job.private_inputs
-    print_table(f"columns in {out}", ["column", "kind", "notes"], [_draft_row(column) for column in inputs])
+    rows = [_label_row(draft.job.label), *map(_draft_row, inputs)]
+    print_table(f"columns in {out}", ["column", "kind", "notes"], rows)
     if epsilon is not None:
         print_notes([PUBLIC_KNOWLEDGE, *draft.job.unit_notes])
     elif draft.job.suits_trees:
@@ -198,6 +202,18 @@ def _from_table(
     Member(folder.dir, say=print_note).jobs.read(out)
     is_data_set = source.path is not None and not Path(source.path).exists()
     _print_next_step(out, source.path or "FILE", draft.job.options, is_data_set=is_data_set)
+
+
+def _label_row(label: "Input") -> tuple[str, str, str]:
+    name, _, notes = _draft_row(label)
+    classes = [
+        f"{one} ({counted(label.category_rows[one], 'row')})" if one in label.category_rows else one
+        for one in label.categories[:CLASSES_SHOWN]
+    ]
+    if more := len(label.categories) - len(classes):
+        classes.append(f"and {more:,} more")
+    listed = f"classes: {', '.join(classes)}" if classes else ""
+    return name, "label", "; ".join(filter(None, [listed, notes]))
 
 
 def _draft_row(column: "Input") -> tuple[str, str, str]:

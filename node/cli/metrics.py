@@ -50,8 +50,11 @@ def curve(values: Sequence[float | None]) -> str:
 
 
 def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
-    """One round's metric, with a sparkline of the rounds so far."""
-    history = [metric_value(other) for other in job["figures"] if other["training_round"] <= entry["training_round"]]
+    """One round's metric, with a sparkline of the rounds so far: of the overall values, once there are any."""
+    so_far = [other for other in job["figures"] if other["training_round"] <= entry["training_round"]]
+    history = [other["together"] for other in so_far]
+    if all(overall is None for overall in history):
+        history = list(map(metric_value, so_far))
     value = metric_value(entry)
     scope = "" if entry["together"] is not None else " (your data only)"
     text = "undefined" if value is None else format_metric(value)

@@ -37,6 +37,7 @@ _POINT_ZERO: Final = re.compile(r"(-?[0-9]+)\.0+")
 _NUMBER: Final = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+|[1-9](\.[0-9]+)?[eE][+-][0-9]{1,3})")
 """R writes 100000 as 1e+05. Without the sign, 1E5 is a code."""
 _SEPARATORS: Final = ",.' "
+_ALIKE_SHOWN_MAX: Final = 8
 _GROUPED: Final = re.compile(rf"[1-9][0-9]{{0,2}}([{_SEPARATORS}])[0-9]{{3}}(\1[0-9]{{3}})*")
 """A whole number with thousands separators. `_NUMBER` takes precedence for 1.234."""
 
@@ -258,6 +259,15 @@ def merged_truths(counts: Counter[str], markers: Collection[str] = ()) -> Counte
     for text, rows in counts.items():
         merged[names.get(text, text)] += rows
     return merged
+
+
+def case_remarks(categories: Collection[str]) -> list[str]:
+    """A remark if a draft keeps categories apart that differ only in case or spacing."""
+    repeats = Counter(map(fold, categories))
+    alike = sorted((name for name in categories if repeats[fold(name)] > 1), key=fold)
+    shown = ", ".join(map(repr, alike[:_ALIKE_SHOWN_MAX]))
+    advice = "if they mean the same, list only one spelling of each"
+    return [f"{shown} are kept apart, but differ only in case or spacing; {advice}"] if alike else []
 
 
 def _is_word(text: str) -> bool:

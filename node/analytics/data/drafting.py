@@ -64,7 +64,7 @@ from node.tables import (
 from node.tables.checkboxes import count_marks, is_checkbox
 from node.tables.compact_dates import date_layout
 from node.tables.identifiers import MEASUREMENT_WORDS, is_named_as_count, why_code, why_identifier
-from node.tables.matcher import cell_texts, merged_spellings, merged_truths
+from node.tables.matcher import case_remarks, cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
@@ -407,6 +407,7 @@ def _categorical(column: DraftColumn, counts: Counter[str], markers: Counter[str
     notes = [f"{listed(codes)} probably means missing; if it is a level, move it to `levels`"] if codes else []
     if unknown := [level for level in levels if is_nonresponse(level)]:
         notes.append(f"{listed(unknown)} may mean missing; if so, move it from `levels` to `missing`")
+    notes += case_remarks(levels)
     comment = "; ".join(notes)
     if hidden := [code for code in markers if code not in codes]:
         notes.append(_undeclared_note(column.name, hidden, k))

@@ -229,6 +229,9 @@ def categorical(column: DraftColumn, counts: dict[str, int]) -> Input:
     """The entry for a categorical column, given the number of rows in each category."""
     if max(map(len, counts)) > TEXT_CHARACTERS_MAX:
         return Input(column.name, why_not=f"probably free text (values longer than {TEXT_CHARACTERS_MAX} characters)")
+    merged = merged_spellings(Counter(counts), list(filter(is_na, counts)))
+    if len(merged) < len(counts):
+        counts = dict(sorted(merged.items()))
     common = tuple(category for category, rows in counts.items() if rows >= RARE_ROWS)
     rare = tuple(category for category, rows in counts.items() if rows < RARE_ROWS)
     remarks = _missing_remarks(column)

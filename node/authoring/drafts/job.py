@@ -60,6 +60,7 @@ from node.tables import (
 )
 from node.tables.checkboxes import is_checkbox
 from node.tables.layout import is_number
+from node.tables.matcher import case_remarks
 from node.tables.matching import match_names
 from node.tables.persons import person_column_in
 from node.tables.raw import Numbers
@@ -221,6 +222,7 @@ def draft_from_rows(
         *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
         *label_notes,
         *(f"column {column.name} is {column.remarks[0]}" for column in inputs if column.checkbox),
+        *_case_notes([predicted, *inputs]),
         *date_notes,
         *warnings,
     )
@@ -311,6 +313,11 @@ def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str
     return tuple(note for note in notes if not note.startswith(prefixes))
 
 
+def _case_notes(columns: Sequence[Input]) -> list[str]:
+    taken = [column for column in columns if column.is_taken]
+    return [f"column {one.name}: {remark}" for one in taken for remark in case_remarks((*one.categories, *one.rare))]
+
+
 def _column_named(where: str, label: str, names: Sequence[str]) -> str:
     """The column that matches `label`, as it is spelled in the data. Raises `JobDraftError`."""
     if matching := match_names([label], names):
@@ -343,7 +350,7 @@ def _label(column: DraftColumn, cells: Any, codes: Codes) -> Input:
     if entry.kind == "boolean" and column.type != "integer":
         # Treat yes/no as classes: only 0/1 makes clear which class is the positive one.
         entry = categorical(column, dict(sorted((column.counts or {}).items())))
-    if not entry.is_taken or pc.count_distinct(cells).as_py() == 1:
+    if not entry.is_taken or pc.count_distinct(cells).as_py() == 1 or len(entry.category_rows) == 1:
         reason = entry.why_not or "all rows have the same value"
         raise JobDraftError(
             f"cannot use {column.name} as the label: {reason}. Choose a 0/1, categorical or numeric column"

@@ -52,7 +52,7 @@ class ScriptDraft:
     rounds: int
     program: Path
     files: tuple[str, ...]
-    """The script's files that the participants will receive."""
+    """The script's files and the extra ones, which the participants will receive."""
     arguments: tuple[str, ...]
     notes: tuple[str, ...]
 
@@ -139,7 +139,7 @@ def draft_script(
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
-    return ScriptDraft(facts.default, draft.program, tuple(sources), tuple(words), notes)
+    return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
 
 
 def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:

@@ -51,9 +51,15 @@ def _outlier_warning(column: Numeric, by_member: Mapping[OrgId, Moments]) -> lis
     ]
     if not outliers:
         return []
-    descriptions = [f"about {format_value(column, by_member[org].mean)} at {org}" for org in outliers]
+    means = [(str(org), by_member[org].mean) for org in outliers]
     if rest := [moments.mean for org, moments in by_member.items() if org not in outliers]:
-        descriptions.append(f"about {format_value(column, median(rest))} at the others")
+        means.append(("the others", median(rest)))
+    # Means that are far from 0, such as years or longitudes, need more digits to differ.
+    for digits in range(2, 7):
+        *texts, last = (format_value(column, mean, digits) for _, mean in means)
+        if last not in texts:
+            break
+    descriptions = [f"about {format_value(column, mean, digits)} at {who}" for who, mean in means]
     advice = "check that all members use the same unit and declare their missing codes"
     return [f"column {column.name}: the mean is {', '.join(descriptions)}; {advice}"]
 
@@ -90,9 +96,9 @@ def differs(mean: float, spread: float, usual_mean: float, usual_spread: float) 
     return shift > SHIFT_MAX or (shift > 1 and 0 < low < high / RATIO_MAX)
 
 
-def format_value(column: Numeric, value: float) -> str:
-    """Format a value in the file's units, with two significant digits and no exponent: 7400 rather than 7.4e+03."""
+def format_value(column: Numeric, value: float, digits: int = 2) -> str:
+    """Format a value in the file's units, with few significant digits and no exponent: 7400 rather than 7.4e+03."""
     # The mean is untrusted, so inverting a log transform may overflow.
     with np.errstate(over="ignore"):
         original = np.sign(value) * np.expm1(abs(value)) if column.transform == "signed_log" else value
-    return f"{float(f'{original:.2g}'):.15g}"
+    return f"{float(f'{original:.{digits}g}'):.15g}"

@@ -61,6 +61,12 @@ def test_a_line_for_each_round_has_the_curve_up_to_it():
     assert "AUC 0.800 (your data only)" in round_line(alone, alone["figures"][0])
 
 
+def test_a_curve_of_overall_values_leaves_out_the_members_own():
+    job = JOB | {"figures": [*JOB["figures"][:2], entry(2, None, here=OWN)]}
+
+    assert "AUC 0.800 (your data only)  ▁█ " in round_line(job, job["figures"][2])
+
+
 def test_the_result_is_shown_by_member_and_together_with_counts():
     lines = printed(print_metrics, JOB).splitlines()
 

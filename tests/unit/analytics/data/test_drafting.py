@@ -40,6 +40,12 @@ def test_levels_and_missing_codes(cells, declared, missing):
     assert column.levels == in_r_order(declared)
 
 
+def test_symbols_that_differ_only_in_case_get_a_note():
+    draft = draft_plan(table({"sex": ["f", "F", "m"] * 10}))
+
+    assert any(note.startswith("sex: 'f', 'F' are kept apart") for note in draft.notes)
+
+
 def test_levels_are_in_r_order():
     # From R's levels(factor(...)) with ICU collation for en_US.
     assert in_r_order(["b", "Z", "A", "é", "a", "B"]) == ("a", "A", "b", "B", "é", "Z")

@@ -102,7 +102,7 @@ def test_a_private_draft_is_valid_and_warns_about_its_ranges(table, tmp_path, la
 
 
 @pytest.mark.parametrize(
-    ("option", "secure"), [("", True), ("rule = ", False), ("bits = ", False), ("momentum = ", True)]
+    ("option", "secure"), [("", True), ("rule = ", False), ("bits = ", True), ("momentum = ", True)]
 )
 def test_a_draft_is_secure_and_each_commented_option_works(table, tmp_path, option, secure):
     text, _ = proposed(tmp_path, draft_from_rows(table, "ill"))
@@ -183,3 +183,23 @@ def test_a_schema_gives_units_ranges_and_categories(tmp_path):
     ]
     with pytest.raises(JobDraftError, match="its type in the schema is text, without categories"):
         draft_from_schema("east/heart/1", columns, "note")
+
+
+def test_words_in_another_case_or_spacing_are_one_category_and_symbols_get_a_note(tmp_path):
+    outcomes, towns = ["Not ill", "Ill", "Not ill", "not  ill", "Ill"], ["Bern", "Basel", "Bern", "BERN"]
+    lines = [f"{towns[at % 4]},{'fFm'[at % 3]},{outcomes[at % 5]}" for at in range(200)]
+    (path := tmp_path / "rows.csv").write_text("\n".join(["town,sex,outcome", *lines]))
+
+    draft = draft_from_rows(path, "outcome")
+
+    assert draft.label.category_rows == {"Ill": 80, "Not ill": 120}
+    assert [column.categories for column in draft.inputs] == [("Basel", "Bern"), ("F", "f", "m")]
+    assert any(note.startswith("column sex: 'F', 'f' are kept apart") for note in draft.notes)
+    assert read_rows(JobSpec.parse(proposed(tmp_path, draft)[1]).recipe, path, labelled=True).labels.sum() == 120
+
+
+def test_a_label_with_two_spellings_of_one_class_is_rejected(tmp_path):
+    (path := tmp_path / "rows.csv").write_text("dose,outcome\n" + "1,Well\n2,well\n" * 20)
+
+    with pytest.raises(JobDraftError, match="all rows have the same value"):
+        draft_from_rows(path, "outcome")

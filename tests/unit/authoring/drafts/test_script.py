@@ -170,11 +170,12 @@ def test_code_that_is_run_with_exec_is_sent_and_an_edit_is_reported(tmp_path, mo
     files = {"train.py": script, "configurator.py": configurator, "config/small.py": "rows = 7", "config/big.py": ""}
     monkeypatch.chdir(folder := write(tmp_path / "project", files | {"rows.txt": "1"}))
     (other := tmp_path / "other.py").write_text("more = 2")
+    (vocabulary := tmp_path / "vocab.json").write_text("{}")
     job, data, warnings = folder / "job.toml", folder / "rows.txt", []
 
-    draft = draft_script(Path("train.py"), job, data, ["./config/small.py"], files=[other])
+    draft = draft_script(Path("train.py"), job, data, ["./config/small.py"], files=[other, vocabulary])
     terms = read_proposal(job, count=2, protocol=3, warn=warnings.append).terms
-    assert (draft.files, warnings) == (("config/small.py", "configurator.py", "other.py", "train.py"), [])
+    assert (draft.files, warnings) == (("config/small.py", "configurator.py", "other.py", "train.py", "vocab.json"), [])
     (folder / "config/small.py").write_text("rows = 8")
     read_proposal(job, count=2, protocol=3, warn=warnings.append)
     monkeypatch.setenv(FILES_VARIABLE, str(folder))

@@ -142,6 +142,14 @@ def test_a_member_with_thousands_read_as_decimals_is_told_from_three_others(tran
     assert 4000 < float(others.split()[0]) < 6000
 
 
+def test_means_that_are_far_from_zero_get_enough_digits_to_differ():
+    spread = np.linspace(-0.3, 0.3, 400)
+
+    (note,) = told(recipe(transform="none"), a=spread - 118, b=spread - 118, c=spread - 122, d=spread - 118)
+
+    assert "the mean is about -122 at c, about -118 at the others" in note
+
+
 def test_where_one_of_three_is_odd_the_other_two_are_not_called_odd():
     (low,) = told(recipe(), a=INCOMES, b=INCOMES, c=THOUSANDS)
     (high,) = told(recipe(), a=THOUSANDS, b=THOUSANDS, c=INCOMES)
