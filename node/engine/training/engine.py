@@ -341,7 +341,7 @@ class TrainingEngine(Capability):
                 self._tasks.spawn(ended.id, self._cleanup.delete_states, ended)
         else:
             self._starts.follow(changed)
-        for id_ in self._secure.ended_jobs(None if is_all else changed):
+        for id_ in self._secure.ended_jobs(changed, is_all=is_all):
             self._tasks.spawn(id_, self._secure.forget, id_)
         for job_view in changed:
             if job_view.study is not None:

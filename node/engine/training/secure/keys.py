@@ -88,16 +88,19 @@ class JobKeyStore:
         names = (path.stem for path in self._folder.glob("*.key"))
         return [Digest(bytes.fromhex(name)) for name in names if re.fullmatch("[0-9a-f]{64}", name)]
 
-    def delete(self, job: Digest, *, is_query: bool = False) -> None:
-        """Delete the job's key, if there is one.
+    def is_pinned(self, job: Digest) -> bool:
+        """Whether the job has a pin. Pins are never changed or deleted."""
+        return self._pin_path(job).exists()
 
-        The pin stays, or a quorum could end the job and revive it without masks. Only a query's goes: queries are
-        many, and a new one needs no operator's approval.
+    def delete(self, job: Digest, *, had_key: bool = False) -> None:
+        """Delete the job's key, if there is one. `had_key` says that there was one, even if it is already gone.
+
+        A quorum could revive the job without masks. So a key without a pin leaves an empty one, which no terms match.
         """
         with self._writing:
+            if (had_key or self._path(job).exists()) and not self.is_pinned(job):
+                write_atomically(self._pin_path(job), b"", mode=PRIVATE_MODE)
             self._path(job).unlink(missing_ok=True)
-            if is_query:
-                self._pin_path(job).unlink(missing_ok=True)
 
     def _read(self, job: Digest) -> bytes | None:
         path = self._path(job)

@@ -10,9 +10,10 @@ from node.base.crypto import exchange_public_key
 from node.base.ports import Writes
 from node.engine.training.secure.keys import TERMS_CHANGED
 from node.engine.training.sums_log import delete_sums_logs
-from node.ledger.contracts.training import Leave, Phase, TrainingRound
+from node.ledger.contracts.training import JobState, Leave, Phase, TrainingRound
 from node.ledger.contracts.training.options import NamedTerms, named_terms
-from node.ledger.contracts.training.state_keys import named_terms_key, round_key
+from node.ledger.contracts.training.state_keys import job_key, named_terms_key, round_key
+from node.ledger.contracts.training.types import Job
 from node.ledger.memory import MemoryState
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 from tests.unit.engine.training.test_chained import assert_centralized, chained, contributions, failure, reaching
@@ -88,6 +89,50 @@ async def test_an_ended_job_cannot_be_revived_without_masks(tmp_path):
         await adopt(world, state)
 
         assert world.members["m0"].engine.status()["trouble"] == TERMS_CHANGED
+
+
+async def test_a_job_that_is_shown_as_an_ended_query_keeps_its_pin(tmp_path):
+    async with secure_world(tmp_path, rounds=3) as world:
+        await before_second_update(world)
+        member, plain, state = world.members["m0"], no_masks(world), dict(world.bench.state.values)
+        (pin,) = tmp_path.glob("m0/inputs/*.pin")
+        content, key = pin.read_bytes(), f"training/{job_key(world.id)}".encode()
+        state[key] = encode(replace(decode(Job, state[key]), state=JobState.FAILED))
+        options = replace(world.job.options, study=b"s" * 32)
+        state[f"training/{named_terms_key(world.id)}".encode()] = encode(NamedTerms(named_terms(options)))
+        await adopt(world, state)
+        assert (member.engine.job_keys.jobs(), pin.read_bytes()) == ([], content)
+
+        await adopt(world, plain)
+
+        assert member.engine.status()["trouble"] == TERMS_CHANGED
+        assert not list(tmp_path.glob("m0/inputs/*-2.sealed"))
+
+
+@pytest.mark.parametrize("case", ["authentic", "approval-hidden", "key-deleted-by-0.4.0"])
+async def test_a_job_that_ended_before_the_first_input_cannot_be_revived_without_masks(tmp_path, case):
+    async with secure_world(tmp_path) as world:
+        member = world.members["m0"]
+        await member.stop()
+        unapproved = dict(world.bench.state.values)
+        world.approve(ROWS)
+        plain = no_masks(world)
+        for org in ("m3", "m2"):
+            world.take(org, "leave", encode(Leave(world.id, "")))
+        assert world.job.state is JobState.FAILED
+        ended = dict(world.bench.state.values)
+        if case == "approval-hidden":
+            key = f"training/{job_key(world.id)}".encode()
+            ended = unapproved | {key: encode(replace(decode(Job, unapproved[key]), state=JobState.WITHDRAWN))}
+        elif case == "key-deleted-by-0.4.0":
+            (member.folder / "inputs" / f"{world.id.hex()}.key").unlink()
+        await adopt(world, ended)
+        assert member.engine.job_keys.jobs() == []
+
+        await adopt(world, plain)
+
+        assert member.engine.status()["trouble"] == TERMS_CHANGED
+        assert not list(tmp_path.glob("m0/inputs/*.sealed"))
 
 
 async def test_a_job_that_was_approved_with_a_key_cannot_start_without_masks(tmp_path):
