@@ -40,23 +40,24 @@ def classification_terms(labels: Floats, probabilities: Floats, groups: Groups) 
     if probabilities.ndim == 1:
         predicted, classes = (probabilities >= 0.5).astype(np.intp), [1]
         outcomes, confidence = labels == 1, probabilities
-        probabilities = np.column_stack([1 - probabilities, probabilities])
+        table = np.column_stack([1 - probabilities, probabilities])
     else:
         predicted, classes = probabilities.argmax(1), np.unique(labels).astype(np.intp).tolist()
         outcomes, confidence = predicted == labels, probabilities.max(1)
-    positive = [1] if probabilities.shape[1] == 2 else classes
-    losses = -np.log(np.clip(probabilities[np.arange(len(labels)), labels.astype(np.intp)], PROBABILITY_MIN, 1))
+        table = probabilities
+    positive = [1] if table.shape[1] == 2 else classes
+    losses = -np.log(np.clip(table[np.arange(len(labels)), labels.astype(np.intp)], PROBABILITY_MIN, 1))
     bins, residuals = probability_bins(confidence), outcomes - confidence
-    precisions = sum(_average_precision(labels == index, probabilities[:, index]) for index in positive)
+    precisions = sum(_average_precision(labels == index, table[:, index]) for index in positive)
     f1 = sum(_f1(labels == index, predicted == index) for index in classes)
     return {
-        "auc": np.mean([_auc(labels == index, probabilities[:, index], groups) for index in classes], 0),
+        "auc": np.mean([_auc(labels == index, table[:, index], groups) for index in classes], 0),
         "accuracy": _mean((predicted == labels).astype(np.float64), groups),
         "f1": _by_group(np.divide(f1, len(classes)), groups),
         **dict.fromkeys(("log_loss", LOSS), _mean(losses, groups)),
         "calibration_error": _mean(np.sign(np.bincount(bins, residuals, BINS))[bins] * residuals, groups),
         "average_precision": _by_group(np.divide(precisions, len(positive)), groups),
-        "average_precision_first": _by_group(_average_precision(labels == 0, probabilities[:, 0]), groups),
+        "average_precision_first": _by_group(_average_precision(labels == 0, table[:, 0]), groups),
     }
 
 
@@ -103,4 +104,5 @@ def _mean(values: Floats, groups: Groups, size: int = 0) -> Floats:
 def _by_group(influence: Floats, groups: Groups, size: int = 0) -> Floats:
     """Add up the rows of each of at least `size` groups, with Bessel's correction for the groups that have rows."""
     count = np.count_nonzero(np.bincount(groups))
-    return np.bincount(groups, influence, size) * (math.sqrt(count / (count - 1)) if count > 1 else math.nan)
+    correction = math.sqrt(count / (count - 1)) if count > 1 else math.nan
+    return np.bincount(groups, influence, size).astype(np.float64) * correction

@@ -289,8 +289,8 @@ REORDERED = {
 @pytest.mark.slow
 @pytest.mark.parametrize("case", REORDERED)
 def test_predictions_and_groups_stay_with_their_examples(tmp_path, case):
-    # Full batches and ids that do not depend on the order make the results comparable.
-    source = "group_ids = lambda data, config: [i // 2 for i in range(43)]"
+    # Full batches, ids that do not depend on the order, and one group for each block make the results comparable.
+    source = "group_ids = lambda data, config: [i // 2 % 20 for i in range(43)]"
     expected, actual = (
         train_baseline(job(loader, source, {"batch_rows": None}), [tmp_path], 1) for loader in ("DATA", REORDERED[case])
     )
