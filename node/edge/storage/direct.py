@@ -4,6 +4,7 @@ import errno
 import fcntl
 import mmap
 import os
+import sys
 from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -44,8 +45,9 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
 def _aligned_block() -> memoryview:
     block = mmap.mmap(-1, BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
     # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
-    with suppress(AttributeError, OSError):
-        block.madvise(mmap.MADV_HUGEPAGE)
+    if sys.platform == "linux":
+        with suppress(OSError):
+            block.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(block)
 
 
