@@ -24,7 +24,7 @@ from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.training import TRAINING, JobOptions, JobState, JobTerms, Start, job
+from node.ledger.contracts.training import TRAINING, Aggregation, JobOptions, JobState, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
 from node.ml.ports import Statistics
 from node.operator import OperatorRefusal
@@ -39,7 +39,8 @@ def plain_job():
     terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
     unset = dict.fromkeys(("privacy_cost", "privacy_unit", "current", "study", "stops_after"))
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": (), "options": JobOptions()}
-    return SimpleNamespace(id=JOB, name="job", terms=terms, active=True, exact=False, **proposal, **unset)
+    kind = {"exact": False, "chained": False, "aggregation": Aggregation()}
+    return SimpleNamespace(id=JOB, name="job", terms=terms, active=True, **kind, **proposal, **unset)
 
 
 class Desk:
