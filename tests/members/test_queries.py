@@ -51,6 +51,7 @@ async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_
         assert [member.up.training.status() for member in net.cluster.running] == idle
         for member in net.cluster.running:
             assert member.up.backend.jobs(None) == []
+            assert all(path.stat().st_size <= 32 for path in member.folder.inputs.iterdir())
             assert len(list(member.folder.models.glob("*/*"))) == len(queries)
             assert not list(member.folder.tracking.glob("*"))
             with pytest.raises(OperatorRefusal, match="is a query"):
