@@ -62,7 +62,7 @@ async def test_the_analyst_is_refused_all_that_owners_exchange_in_a_round():
             with pytest.raises(PeerRefused, match="only the final state"):
                 await net.fetch(ANALYST, "m1", ModelRequest(query, number, digest))
         assert hashlib.sha256(await net.fetch(ANALYST, "m1", ModelRequest(query, 2, final))).digest() == final
-        assert net.sealed(ANALYST) == []
+        assert list(net.cluster[ANALYST].folder.inputs.iterdir()) == []
 
 
 async def test_other_members_neither_get_a_result_nor_can_guess_a_state_from_its_digest():

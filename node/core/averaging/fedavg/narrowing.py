@@ -92,7 +92,7 @@ class Narrowed(Contribution):
         """Replace each value beyond the limit with a random one within it. Returns their number.
 
         If they were set to the limit, the sum modulo the limit would be the value of the only unclipped member. If they
-        kept their signs, whoever knows those could subtract half of the noise.
+        kept their signs, a peer that knows those could subtract half of the noise.
         """
         limit = self._scales.limit
         (over,) = np.nonzero(np.abs(values) > limit)
