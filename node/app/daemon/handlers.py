@@ -17,6 +17,7 @@ from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, re
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
+from node.app.folder.approved_terms import keep_terms
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
@@ -231,13 +232,14 @@ class Backend:
             return first.outcome
         method, payload = "approve", encode(prepared.approve)
         try:
+            await asyncio.to_thread(keep_terms, self._folder.approvals, job)
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
             if job.aggregation.secure:
                 key = await asyncio.to_thread(self._training.job_keys.create, job.id)
                 method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
         except OSError as error:
-            raise OperatorRefusal(f"cannot store this member's key or log for the job: {error}") from error
+            raise OperatorRefusal(f"cannot store this member's records for the job: {error}") from error
         outcome = await self._gate.submit_approved(job.id, "training", method, payload)
         return replace(outcome, notes=prepared.notes)
 

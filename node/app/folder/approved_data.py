@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from node.app.folder.approved_terms import why_other_terms
 from node.app.folder.commitments import (
     FileCommitment,
     commit_data,
@@ -117,7 +118,11 @@ class ApprovedRows:
         data_sets = [dataset.data for dataset in used]
         refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
         refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
-        return why_inconsistent(job) if refusal is None else refusal.reason
+        return (why_inconsistent(job) or self.why_other_terms(job)) if refusal is None else refusal.reason
+
+    def why_other_terms(self, shown: JobView | studies.StudyView) -> str | None:
+        """Why the job or study is not the one that the operator approved, or None."""
+        return why_other_terms(self._folder.approvals, shown)
 
     def is_stored(self, data: str, root: Digest) -> bool:
         """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
@@ -414,7 +419,7 @@ def archive_selection(approvals: Path, job: Digest) -> None:
 def end_approvals(approvals: Path) -> None:
     """Let no job or study read the data selected for it so far, whatever a ledger says. Raises `OSError`.
 
-    A selection is stored before its approval is submitted, and binds neither the chain nor the terms.
+    A selection is stored before its approval is submitted, and does not bind the chain.
     """
     for id_ in {path.stem.partition("-")[0] for path in approvals.glob("*.json")}:
         write_atomically(approvals / f"{id_}{_ENDED}", b"", mode=PRIVATE_MODE)

@@ -48,6 +48,8 @@ class Model:
 
     digest: Digest
     state: State
+    checked_as: tuple[bytes, int]
+    """See `_role`."""
     write: PendingWrite | None = None
     """None if the file was synced before this object existed. Otherwise, await it before reporting the digest."""
 
@@ -75,17 +77,19 @@ class Models:
         If the `previous` round is still running here, wait for its model as long as it makes progress.
         """
         job, record = step.job, step.record
-        if not self._has(job.id, record.base):
+        if not self._has(job, record):
             await self._wait_for_model(job, record.training_round - 1, previous, step.watch)
-        if not self._has(job.id, record.base):
+        if not self._has(job, record):
             self.latest.pop(job.id, None)
             self.latest[job.id] = await self.load(job, record.training_round - 1, record.base, step.watch)
         model = self.latest[job.id]
         return model, self._services.algorithm(job).layout(model.state)
 
-    def _has(self, job: Digest, digest: Digest) -> bool:
-        model = self.latest.get(job)
-        return model is not None and model.digest == digest and not (model.write and model.write.has_failed)
+    def _has(self, job: JobView, record: TrainingRound) -> bool:
+        model = self.latest.get(job.id)
+        if model is None or (model.write and model.write.has_failed):
+            return False
+        return (model.digest, model.checked_as) == (record.base, _role(job, record.training_round - 1))
 
     async def history(self, step: Step, base: Model) -> Path | None:
         """What `advance` needs of earlier rounds: the server optimizer's state, or the model before the base."""
@@ -156,7 +160,7 @@ class Models:
         first = round_record(view(self._services.state, CONTRACT), job.id, 0)
         assert first is not None, "the ledger keeps every round"
         try:
-            return await asyncio.to_thread(self._open, algorithm, first, digest, file)
+            state = await asyncio.to_thread(self._open, algorithm, first, file)
         except (LearnerError, RuleError) as error:
             why = (
                 f"Rejected the model that the participants agreed on in round {training_round}: "
@@ -164,6 +168,7 @@ class Models:
             )
             self._on_rejected(job, why)
             raise LearnerError(why) from error
+        return Model(digest, state, _role(job, training_round))
 
     def _own_state(self, algorithm: Algorithm, training_round: int, digest: Digest) -> Model:
         """Whoever chose the state would choose what this member computes from its rows. Blocking."""
@@ -171,9 +176,9 @@ class Models:
         if file is None or file_digest(file) != digest:
             why = f"This member has no state of its own that matches the ledger's after round {training_round}."
             raise LeaveError(why, LOST_RULE)
-        return Model(digest, algorithm.open(file))
+        return Model(digest, algorithm.open(file), _role(algorithm.job, training_round))
 
-    def _open(self, algorithm: Algorithm, first: TrainingRound, digest: Digest, file: bytes) -> Model:
+    def _open(self, algorithm: Algorithm, first: TrainingRound, file: bytes) -> State:
         """Parse and check a model file. `first` is the record of round 0. Blocking."""
         job, state = algorithm.job, algorithm.open(file)
         if hashlib.sha256(state.preprocessing).digest() != job.preparation:
@@ -181,7 +186,7 @@ class Models:
         own, agreed = self._services.store.derived(job.id), (job.preparation, first.model)
         if own is not None and own.candidates == first.candidates and (own.preprocessing, own.model) != agreed:
             raise LearnerError("this member derived another initial model from the same statistics")
-        return Model(digest, state)
+        return state
 
     def write(self, job: JobView, training_round: int, state: State, parts: Iterable[Buffer] | None = None) -> Model:
         """Store a state that this member computes. Blocking.
@@ -195,7 +200,12 @@ class Models:
             store.write_optimizer(job.id, training_round, state.optimizer)
         file, kept = chain([state.header], body), replace(state, optimizer=None)
         if parts is None or job.exact or len(state.body) < BEHIND_BYTES_MIN:
-            return Model(write(job.id, training_round, file), kept)
+            return Model(write(job.id, training_round, file), kept, _role(job, training_round))
         is_read_again = self._services.algorithm(job).uses_previous_state
         pending = store.begin_model(job.id, training_round, file, cached=is_read_again)
-        return Model(pending.digest, kept, pending)
+        return Model(pending.digest, kept, _role(job, training_round), pending)
+
+
+def _role(job: JobView, training_round: int) -> tuple[bytes, int]:
+    """What a cached model is valid for. A forged snapshot could show its digest with another recipe or round."""
+    return job.terms.recipe, training_round if job.exact else 0

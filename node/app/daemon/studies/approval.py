@@ -41,6 +41,7 @@ from node.app.daemon.studies.versions import (
     why_too_similar,
 )
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
+from node.app.folder.approved_terms import keep_terms
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.first_approvals import Decision
@@ -137,6 +138,7 @@ class StudyApprovals:
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             if chosen.choices.real or any(hint.startswith(_RECENT_HINTS) for hint in chosen.read_as):
                 await asyncio.to_thread(raise_folder_format, self._folder)
+            await asyncio.to_thread(keep_terms, self._folder.approvals, study)
             await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
             if isinstance(chosen.selection, FileCommitment):
                 await asyncio.to_thread(archive_selection, self._folder.approvals, study.id)

@@ -91,7 +91,7 @@ class StudyData:
             return str(error)
         if too_new := plan.why_too_new(protocol.in_force(self._state)):
             return too_new
-        if inconsistent := why_other_limit(study):
+        if inconsistent := why_other_limit(study) or self._rows.why_other_terms(study):
             return inconsistent
         if violations := self._egress.study_violations(plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
@@ -191,6 +191,8 @@ class StudyData:
             self.errors[study.id] = str(error)
             raise AnalyticsError(str(error)) from error
         if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
+            # The study's table is not read, so nothing else requires this member's own record of its approval.
+            await asyncio.to_thread(self.choices, study)
             with self._validating(study, asked):
                 frame = await self.held_out.frame(query.id, asked, study.terms.owners)
             computation = computation_of(study, query, own_cells=own_cells, safeguards=safeguards)

@@ -1,6 +1,7 @@
 """Masked and chained jobs at a member that has adopted a snapshot which a quorum forged."""
 
 import asyncio
+import json
 from dataclasses import replace
 
 import pytest
@@ -10,12 +11,14 @@ from node.base.crypto import exchange_public_key
 from node.base.ports import Writes
 from node.engine.training.secure.keys import TERMS_CHANGED
 from node.engine.training.sums_log import delete_sums_logs
-from node.ledger.contracts.training import JobState, Leave, Phase, TrainingRound
+from node.ledger.contracts.training import TRAINING, JobState, Leave, Phase, TrainingRound
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.state_keys import job_key, named_terms_key, round_key
 from node.ledger.contracts.training.types import Job
 from node.ledger.memory import MemoryState
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
+from tests.tools.training import TrainingWorld
+from tests.tools.tree_jobs import HEADER, InlineLearner, tree_rows
 from tests.unit.engine.training.test_chained import assert_centralized, chained, contributions, failure, reaching
 
 pytestmark = pytest.mark.virtual_time
@@ -217,3 +220,81 @@ async def test_the_first_log_survives_a_restart_before_the_job_starts(tmp_path):
         assert log.read() == b""
         world.approve()
         await assert_centralized(world)
+
+
+def overwrite(state, values):
+    state.apply(Writes(tuple((key, values.get(key)) for key in sorted(state.values.keys() | values.keys())), ()))
+
+
+async def adopt_while_running(member, values):
+    overwrite(member.state, values)
+    member.engine.on_block(10**6, None)
+    member.server.changed()
+    await asyncio.sleep(10)
+
+
+def recipe_with(batch_rows):
+    training = {"epochs": 1, "batch_rows": batch_rows, "optimiser": "sgd", "learning_rate": 0.1}
+    recipe = {"label": "late", "columns": [{"kind": "numeric", "name": "x"}], "model": {"kind": "logistic"}}
+    return json.dumps(recipe | {"training": training, "seed": 0}).encode()
+
+
+async def test_a_model_that_was_cached_under_another_recipe_is_not_trained(tmp_path):
+    world = TrainingWorld(tmp_path, 3, minimum=3, recipe=recipe_with(32), progress_deadline_ms=600_000)
+    for seed, member in enumerate(world.members.values()):
+        member.learner = InlineLearner(member.org)
+        member.folder.mkdir(parents=True)
+        (member.folder / "data.csv").write_text(HEADER + tree_rows(seed))
+    victim, calls = world.members["m0"], []
+
+    def freeze(job):
+        if job.phase is Phase.PREPARING:
+            victim.follow, world.take = lambda: None, lambda *call: calls.append(call)
+
+    async with world:
+        world.on_change = freeze
+        world.approve()
+        await world.until(lambda job: job.phase is Phase.PREPARING)
+        await asyncio.sleep(1)
+        terms = world.job.terms
+        await adopt_while_running(victim, replaced(world, encode(terms), encode(replace(terms, recipe=recipe_with(8)))))
+        payload = [payload for org, method, payload in calls if (org, method) == ("m0", "prepared")][-1]
+        for org in world.orgs:
+            if world.job.training_round == 0:
+                world.bench.call(org, "prepared", decode(TRAINING.methods["prepared"].payload, payload))
+
+        await adopt_while_running(victim, dict(world.bench.state.values))
+
+        assert victim.engine.status()["trouble"].startswith("Rejected the model that the participants agreed on")
+        assert not list(tmp_path.glob("m0/inputs/*-1.sealed"))
+
+
+async def test_a_cached_initial_state_is_not_the_base_of_a_later_round(tmp_path):
+    """Round 2 has an empty log, so the member would answer the first sums again, for other splits."""
+    async with chained(tmp_path, 3) as world:
+        world.approve()
+        first = dict(world.bench.state.values)
+
+        def cut_links(job):
+            if job.training_round == 2:
+                world.blocked = {(one, other) for one in world.orgs for other in world.orgs}
+
+        def skip_round_1(job):
+            if job.training_round == 1:
+                values, key = dict(world.bench.state.values), f"training/{job_key(world.id)}".encode()
+                values[key] = encode(replace(decode(Job, values[key]), training_round=2))
+                closed = replace(job.current, phase=Phase.CLOSED, model=job.current.base)
+                for record in (closed, replace(job.current, training_round=2)):
+                    values[f"training/{round_key(world.id, record.training_round)}".encode()] = encode(record)
+                overwrite(world.bench.state, values)
+
+        world.on_change = cut_links
+        await world.until(lambda job: job.training_round == 2, 100)
+        await asyncio.sleep(1)
+        sums = contributions(world, "m0")
+        world.on_change, world.blocked = skip_round_1, set()
+        overwrite(world.bench.state, first)
+        world._tell()
+
+        assert (await failure(world)).endswith("left: input-lost")
+        assert contributions(world, "m0") == sums

@@ -1,0 +1,103 @@
+"""A ledger that shows an approved id with other terms, as a snapshot from a dishonest quorum could.
+
+The tests give the records of one approval the id of another proposal, which the member cannot tell from such a ledger.
+"""
+
+import json
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from node.analytics.errors import AnalyticsError
+from node.api.validation import validation_query
+from node.app.folder.approved_terms import OTHER_TERMS
+from node.engine.training.algorithms.statistics import NO_SAFEGUARDS
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import Approve, JobState, JobTerms
+from tests.members.test_validation import train
+from tests.tools.proposals import proposal
+from tests.tools.study_cluster import WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+RECIPE = {
+    "label": "disease",
+    "columns": [{"kind": "numeric", "name": "age"}],
+    "model": {"kind": "logistic"},
+    "training": {"epochs": 1, "batch_rows": 32, "optimiser": "sgd", "learning_rate": 0.1},
+    "seed": 0,
+}
+
+
+async def propose_job(net, rounds):
+    terms = JobTerms("a", "tests", net.owners, rounds, 1, json.dumps(RECIPE).encode())
+    return await net.submit("m1", "training", *proposal(terms))
+
+
+async def start_under_approval(net, approved, approval, suffixes=(".json", ".terms")):
+    """Start a job of two rounds as if it had the id `approved`."""
+    forged, folder = await propose_job(net, 2), net.cluster["m1"].folder.approvals
+    for suffix in suffixes:
+        shutil.copy(folder / f"{approved.hex()}{suffix}", folder / f"{forged.hex()}{suffix}")
+    await net.submit("m1", "training", "approve", Approve(forged, approval.data, approval.rows))
+    return forged
+
+
+async def assert_no_input(net, job):
+    await net.cluster.until(lambda: net.cluster["m1"].up.training.status()["trouble"] == OTHER_TERMS, WAIT_S)
+    assert (net.job(job).training_round, net.job(job).current.commitments) == (0, ())
+
+
+def shown_study(net):
+    return studies.study(view(net.cluster["m1"].up.store.state, studies.CONTRACT), net.id)
+
+
+async def test_a_job_trains_only_under_its_approved_terms_unless_the_approval_predates_that_record():
+    async with study_cluster(1, analyst=False) as net:
+        approved = await propose_job(net, 1)
+        await net.cluster["m1"].up.backend.approve(approved, "rows.csv", "", b"")
+        await net.cluster.until(lambda: net.job(approved).state is JobState.DONE, WAIT_S)
+        (approval,) = net.job(approved).approvals
+
+        unbound = await start_under_approval(net, approved, approval, [".json"])
+        await net.cluster.until(lambda: net.job(unbound).state is JobState.DONE, WAIT_S)
+
+        await assert_no_input(net, await start_under_approval(net, approved, approval))
+
+
+async def test_the_approval_of_a_study_does_not_serve_a_job():
+    async with study_cluster(1, analyst=False) as net:
+        study = await net.start()
+
+        await assert_no_input(net, await start_under_approval(net, study, shown_study(net).approval_of("m1")))
+
+
+async def test_a_study_is_queried_only_under_its_approved_terms():
+    async with study_cluster(1, analyst=False) as net:
+        first, folder = await net.start(), net.cluster["m1"].folder.approvals
+        second = await net.start({"k": 3}, amends=first)
+        assert (await net.run())["result"]["rows"] == 60
+        study, data = shown_study(net), net.calls("m1").data
+        for changes in ({"analysts": ("m1", "m2")}, {"owners": ("m1", "m2")}, {"expires_ms": 2**60}):
+            assert data.why_not(replace(study, terms=replace(study.terms, **changes))) == OTHER_TERMS
+
+        shutil.copy(folder / f"{first.hex()}.terms", folder / f"{second.hex()}.terms")
+
+        assert (await net.ended(await net.ask()))["reason"] == f"m1 refused: {OTHER_TERMS}"
+
+
+async def test_a_study_that_only_the_ledger_calls_approved_gets_no_scores_of_a_job():
+    async with study_cluster() as net:
+        job = await train(net)
+        await net.propose(kinds=("count",))
+        for org in ("m2", "m3"):
+            await net.approve(org)
+        await net.submit("m1", studies.CONTRACT, "approve", studies.Approve(net.id, bytes(32), 60))
+        query = net.job(await net.ask(validation_query(job)))
+
+        with pytest.raises(AnalyticsError, match=f"approvals/{net.id.hex()}.* is missing"):
+            await net.calls("m1").data.contribute(
+                shown_study(net), query, b"", b"", own_cells=False, safeguards=NO_SAFEGUARDS
+            )
