@@ -18,7 +18,7 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
 from node.engine.training.step import REFUSED_MS, Services, Step, leaves_request, root_of
-from node.engine.training.threads import to_thread_if_large
+from node.engine.training.threads import return_freed_memory, to_thread_if_large
 from node.ledger.contracts.training import Ending, sums_of
 from node.ledger.contracts.training.ranges import by_span
 
@@ -68,6 +68,8 @@ class AllReduce:
             inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
             weights = self._weights(step, work.contributors)
             size = len(inputs) * layout.update_bytes(*span)
+            if step.job.aggregation.is_robust:
+                await return_freed_memory(step.job.length)
             async with Heartbeat("summing", step.watch, self._services.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
                 if step.job.waits:
@@ -110,6 +112,8 @@ class AllReduce:
         earlier = await self._models.history(step, base)
         held = [result for result in results if result is not None]
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
+        # Memory peaks here, with the base, the sums and the new model.
+        await return_freed_memory(step.job.length)
         algorithm = self._services.algorithm(step.job)
         async with self._services.making_model("computing the model", step):
             await algorithm.before_advance(base.state)
