@@ -421,7 +421,7 @@ class Jobs:
     async def stop(self, job: str) -> Outcome:
         """Stop a running job that this member proposed. Its result is the best model so far.
 
-        A tree job ends after one more sum of all participants, or without a model if it is stopped again.
+        A tree job ends after a few more sums of all participants, or without a model if it is stopped again.
         """
         return await self._session.submit("training", "stop", training.Stop(await self._session.find("job", job)))
 

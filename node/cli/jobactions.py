@@ -261,7 +261,7 @@ def start(context: typer.Context, job: JobId, json: Json = False) -> None:
 def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
     """Stop a running job that you proposed.
 
-    The best model so far becomes the final model. Trees need one more sum of all participants for that. If one is
+    The best model so far becomes the final model. Trees need a few more sums of all participants for that. If one is
     offline, a second `stop` ends the job without a model. So stopping trees needs the ledger; to stop the use of your
     data at once, run `lepton job leave`.
 

@@ -45,7 +45,7 @@ TEMPLATES = (
     # Why a tree job waits.
     "No connection to {members}. Every sum of {job} needs all participants, so it waits for any that is offline, and "
     "then continues. To end it without a model, run: lepton job leave {id}",
-    "{proposer} has stopped this job. It ends with the trees so far after one more sum, which needs every participant. "
+    "{proposer} has stopped this job. It ends with the trees so far after a few more sums, which need everyone. "
     "To end it now without a model, {same} can run: lepton job stop {id}",
     # Notes on a member's data.
     "Your data is still loading. Training continues without it, and this member joins when it is ready.",

@@ -141,8 +141,8 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
     """Explain a round that is paused for members that have committed, or a pending stop, from the ledger alone."""
     if job.active and job.stops_after is not None:
         return (
-            f"{job.proposer} has stopped this job. It ends with the trees so far after one more sum, which needs every "
-            f"participant. To end it now without a model, {job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+            f"{job.proposer} has stopped this job. It ends with the trees so far after a few more sums, which need "
+            f"everyone. To end it now without a model, {job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
         )
     commitments = () if job.current is None else job.current.commitments
     names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))

@@ -202,5 +202,5 @@ def _require_all(batches: Iterable[torch.Tensor], expected: range) -> None:
     if sorted(value for batch in batches for value in batch.tolist()) != list(expected):
         raise FlowerError(
             "A Flower app reads and splits its own data, so Lepton cannot train or evaluate it on other examples. "
-            "Remove [recipe.training] from the job file, and evaluate a job on its own validation data."
+            "Export its model to evaluate or fine-tune it, and remove any [recipe.training] from the job file."
         )

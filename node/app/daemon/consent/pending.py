@@ -76,7 +76,7 @@ class PendingState:
         return any(map(self.is_valid, (withdrawal, *self.follow_ups(withdrawal))))
 
     def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
-        """Whether the call stops an exact job. That needs one more sum, and repeating it would discard the model."""
+        """Whether the call stops an exact job. That needs more sums, and repeating it would discard the model."""
         if (withdrawal.contract, withdrawal.method) != ("training", "stop"):
             return False
         call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
