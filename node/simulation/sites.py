@@ -142,16 +142,6 @@ def _serve(
     process.main()
 
 
-class MemoryCarry:
-    """Implements `Carry`. No simulated site is ever dropped."""
-
-    due = b""
-    lost = 0
-
-    def keep(self, carry: bytes, clipped: Sequence[int]) -> None:
-        self.due = carry
-
-
 class SimulatedSite:
     """Implements `Site`. Create it before any thread starts, because it forks."""
 
@@ -166,7 +156,7 @@ class SimulatedSite:
         self.evaluations: dict[int, Evaluation] = {}
         self.losses: dict[int, float] = {}
         self.warnings: list[str] = []
-        self._seed, self._carry = job.request.seed, MemoryCarry()
+        self._seed = job.request.seed
         self.worker = SiteWorker(speaker, job, data.path, self.outputs)
 
         async def read_as(_job: Digest) -> Sequence[str]:
@@ -194,9 +184,6 @@ class SimulatedSite:
     def secret(self, purpose: str) -> bytes:
         # Nothing is secret here, and a run can be repeated.
         return hashlib.sha256(f"{self._seed}/{self.org}/{self.training_round}/{purpose}".encode()).digest()
-
-    async def carry(self, levels: bytes) -> MemoryCarry:
-        return self._carry
 
     async def record_loss(self, loss: float) -> None:
         self.losses[self.training_round] = loss

@@ -1,4 +1,4 @@
-"""Binds this member's approval of a job or study to the terms that its operator saw.
+"""Binds this member's approval of a job or study to the terms that it had at that time.
 
 A member that is far behind adopts a snapshot on a quorum's word. A forged one could show an approved id with another
 recipe, without differential privacy, or as a job instead of a study.

@@ -52,14 +52,13 @@ class AggregationTable(StrictModel):
     bits: Literal[8, 16] | None = None
     """The width of a value in updates and sums, except for buffers and very small models. Default: full precision.
 
-    16 halves a secure job's traffic, for at most 16 participants. It needs protocol version 4, and excludes
-    `[privacy]`. 8 excludes `secure`.
+    16 halves a secure job's traffic. It needs protocol version 4, and excludes `[privacy]`. 8 excludes `secure`.
     """
     max_update: float | None = Field(default=None, ge=1e-6, le=1e6)
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 
     Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large. With
-    `bits = 16`, it starts at about 2⁻¹³ of that among four members, and doubles in each round while changes are small.
+    `bits = 16`, it starts at about 2⁻¹⁵ of that, and doubles in each round while changes are small.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
     """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for

@@ -148,6 +148,9 @@ class RoundPlan:
             case Phase.CLOSED if record.training_round == 0:
                 # The others were faster. Let the learner finish, because cancelling would kill its process.
                 return [work for work in self.running if isinstance(work, Prepare)], []
+            case Phase.CLOSING | Phase.CLOSED if job.chained:
+                # Its state may advance only by the sums in this member's log, whatever a forged ledger reports.
+                return [], []
             case Phase.CLOSING | Phase.CLOSED:
                 return self._closing(job, record)
             case _:

@@ -14,6 +14,7 @@ from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
+from node.engine.training.report import Report
 from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
@@ -29,9 +30,10 @@ class AllReduce:
     `previous` is always the previous round, if it is still running here.
     """
 
-    def __init__(self, services: Services, models: Models) -> None:
+    def __init__(self, services: Services, models: Models, report: Report) -> None:
         self._services = services
         self._models = models
+        self._report = report
 
     async def fetch_leaves(self, step: Step, work: FetchLeaves, previous: RunningRound | None) -> None:
         """Fetch leaves from their owner, and verify them against its commitment."""
@@ -69,6 +71,7 @@ class AllReduce:
             weights = self._weights(step, work.contributors)
             size = len(inputs) * layout.update_bytes(*span)
             if step.job.aggregation.is_robust:
+                # Its memory peaks here, because it reduces several ranges.
                 await return_freed_memory(step.job.length)
             async with Heartbeat("summing", step.watch, self._services.clock):
                 result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
@@ -119,6 +122,7 @@ class AllReduce:
             await algorithm.before_advance(base.state)
             model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
         self._models.latest[step.job.id], step.running.write = model, model.write
+        self._report.on_result(step.record.training_round, model.state.notes)
         ending = model.state.ending
         return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)
 

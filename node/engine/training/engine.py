@@ -156,7 +156,7 @@ class TrainingEngine(Capability):
             InputChecker(services, self._models, self._secure),
             Preprocessor(services, self._models, self._starts, self._report),
             trainer,
-            AllReduce(services, self._models),
+            AllReduce(services, self._models, self._report),
             self._secure,
             self._chained,
         )

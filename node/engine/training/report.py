@@ -25,6 +25,7 @@ class Report:
         """Each member's last progress report in the current round."""
         self._warned_job: Digest | None = None
         self._warnings: tuple[str, ...] = ()
+        self._result_notes: tuple[str, ...] = ()
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -39,6 +40,7 @@ class Report:
         """Start reporting on another job."""
         self.worked_on, self.loss, self.error, self.notes = job, None, "", ()
         self.losses.clear()
+        self._result_notes = ()
 
     def on_trained(self, training_round: int, loss: float) -> None:
         """Record a round's training loss."""
@@ -72,6 +74,12 @@ class Report:
             for warning in warnings:
                 self._log(warning)
 
+    def on_result(self, training_round: int, notes: Sequence[str]) -> None:
+        """Log the warnings about a round's result, and show the latest ones until the next job."""
+        if notes:
+            self._result_notes = tuple(f"Round {training_round}: {note}" for note in notes)
+            self._log(" ".join(self._result_notes))
+
     def status(self, current: JobView | None, error: str, failing: dict[str, str], notes: list[str]) -> dict[str, Any]:
         """The JSON for `lepton status`, given the current job, its error and the other parts' notes."""
         status: dict[str, Any] = {
@@ -83,7 +91,7 @@ class Report:
             "losses": dict(self.losses),
             "trouble": error,
             "failing_jobs": failing,
-            "notes": [*self.notes, *self.warnings, *notes],
+            "notes": [*self.notes, *self.warnings, *self._result_notes, *notes],
             "boosting": None,
             "worked_on": None if self.worked_on is None else self.worked_on.hex(),
         }

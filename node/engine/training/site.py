@@ -10,15 +10,13 @@ from typing import Protocol, TypeVar
 
 from node.base.types import Digest, OrgId
 from node.core.scheduling import retry_after_ms
-from node.engine.training.carry import StoredCarry
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.report import Report
 from node.engine.training.secure.holding import secure_round
 from node.engine.training.step import Services, Step
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import CONTRACT, JobView, training_round
+from node.ledger.contracts.training import JobView
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
@@ -97,11 +95,6 @@ class LocalSite:
 
     def secret(self, purpose: str) -> bytes:
         return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)
-
-    async def carry(self, levels: bytes) -> StoredCarry:
-        carry = await asyncio.to_thread(StoredCarry, self.services.store, self.step.job, self.step.record, levels)
-        carry.select(self.org, partial(training_round, view(self.services.state, CONTRACT), self.step.job.id))
-        return carry
 
     async def record_loss(self, loss: float) -> None:
         number = self.step.record.training_round

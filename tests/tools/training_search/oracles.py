@@ -115,7 +115,7 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
             changes.append(np.sort(updates, axis=0)[faulty:-faulty].mean(axis=0))
         else:
             changes.append(np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates]))
-        # Masked 16-bit values share their range among the participants.
+        # Each masked 16-bit update adds its own rounding error to the sum.
         bits = 19 if job.aggregation.bits != 16 else 13 - math.log2(len(job.weights) if job.aggregation.secure else 1)
         tolerance += 2.0 ** (record.exponent - bits)
     term = job.options.server_optimizer

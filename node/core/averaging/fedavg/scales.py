@@ -1,7 +1,7 @@
 """The public scales with which the weighted steps of a secure job fit into 16 bits.
 
-Each tensor has a *level*: how often its range has been halved. At level 0, `max_update` fits for every member. The
-levels are part of the model file, so members that train on one base have the same ones.
+Each tensor has a *level*: how often its range has been halved. At level 0, no sum can wrap. The levels are part of
+the model file, so members that train on one base have the same ones.
 """
 
 from bisect import bisect_right
@@ -13,36 +13,15 @@ import numpy as np
 
 from node.core.averaging.sum.integers import Int32s, RuleError
 from node.core.averaging.sum.masks import STEPS_MAX
-from node.core.averaging.sum.reduction import Sums
+from node.core.averaging.sum.reduction import Total
 from node.core.averaging.sum.ring import RING_MAX
 
 LEVEL_MAX: Final = 10
-"""The floor. It resolves about as finely as a 32-bit job, and a hostile scale can clip no smaller changes than it."""
-HEADROOM: Final = 8
-"""The next limit is at least this many times the peak of the sum."""
-JUMP_LEVELS: Final = 5
-"""A clipped sum doesn't show how large the updates were, so the range then grows 32-fold."""
+"""The floor. It resolves about as finely as a 32-bit job."""
+HEADROOM: Final = 32
+"""The next range is at least this many times the peak of the sum."""
 TENSOR_VALUES_MIN: Final = 16
 """Smaller tensors keep all their bits. Their mean says little about the updates, and a member could cancel it."""
-UNANSWERED_MAX: Final = 31
-"""Each clipped value makes the range grow with a probability of a half or more, whatever the other members send."""
-
-
-def follow_levels(before: bytes, levels: bytes, rounds: int, clipped: Sequence[int]) -> tuple[int, ...]:
-    """Check `levels` against those that a member used `rounds` earlier. Raises `RuleError` if no true sums give them.
-
-    `clipped` counts, for each tensor, the member's values that sums have clipped since the range last grew. Returns the
-    counts that still stand.
-    """
-    unanswered = []
-    for old, level, count in zip(before, levels, clipped, strict=True):
-        if level > old + rounds:
-            raise RuleError("the model's 16-bit scales have shrunk faster than by half per round")
-        has_grown = level < max(old - JUMP_LEVELS, 0) + rounds
-        if count > UNANSWERED_MAX and not has_grown:
-            raise RuleError("the model's 16-bit scales have not grown, although they clipped this member's update")
-        unanswered.append(0 if has_grown else count)
-    return tuple(unanswered)
 
 
 class Scales:
@@ -53,9 +32,9 @@ class Scales:
         if len(levels) != len(sizes) or max(levels, default=0) > LEVEL_MAX:
             raise RuleError(f"the model needs a scale from 0 to {LEVEL_MAX} for each of its {len(sizes)} tensors")
         self.levels, self.exponent, self.mean_weight = levels, exponent, sum(weights) / len(weights)
-        self.limit = RING_MAX // len(weights)
-        """The largest integer that a member sends, whatever its weight. No set of contributors can make a sum wrap."""
-        self._shift_max = max(((STEPS_MAX * max(weights) - 1) // self.limit).bit_length(), LEVEL_MAX)
+        # Each member may round up.
+        most = RING_MAX - len(weights)
+        self._shift_max = max(((STEPS_MAX * sum(weights) - 1) // most).bit_length(), LEVEL_MAX)
         self._bounds = list(accumulate(sizes, initial=0))
 
     def shift(self, tensor: int) -> int:
@@ -73,31 +52,36 @@ class Scales:
 
     def next_level(self, tensor: int, peak: int) -> int:
         """The level after a round in which the tensor's sum had this peak, in weighted steps."""
-        level, limit = self.levels[tensor], self.limit << self.shift(tensor)
         if peak == 0:
             # A frozen tensor keeps its range for the round in which it starts to learn.
-            return level
-        if 2 * peak > limit:
-            return max(level - JUMP_LEVELS, 0)
-        spare = (4 * limit // (HEADROOM * peak)).bit_length() - 3
-        return min(max(level + min(spare, 1), 0), LEVEL_MAX)
+            return self.levels[tensor]
+        fitting = ((RING_MAX << self._shift_max) // (HEADROOM * peak)).bit_length() - 1
+        return max(min(fitting, self.levels[tensor] + 1, LEVEL_MAX), 0)
 
 
 class Widened:
-    """A sum of `Narrowed` contributions in weighted steps, as a 32-bit job would have it. Implements `Sums`."""
+    """A sum of `Narrowed` contributions in weighted steps, as a 32-bit job would have it. Implements `Sums`.
 
-    def __init__(self, total: Sums, scales: Scales, *, at_least: bool = False) -> None:
-        """`at_least` subtracts what rounding may have added to the magnitudes of a single update."""
+    A leaf that has wrapped counts as zero, like an overflowing step in mixed-precision training.
+    """
+
+    def __init__(self, total: Total, scales: Scales, *, at_least: bool = False) -> None:
+        """`at_least` gives lower bounds for the magnitudes of a single update instead, which may have wrapped."""
         self.layout, self.weight = total.layout, total.weight
         self._total, self._scales, self._at_least = total, scales, at_least
         self._peaks = [0] * len(scales.levels)
 
     def blocks(self) -> Iterator[tuple[int, Int32s]]:
         """See `Total`."""
+        width = self.layout.width
         for start, sums in self._total.blocks():
-            is_narrow = self.layout.is_narrow(start // self.layout.width)
+            is_narrow = self.layout.is_narrow(start // width)
             if is_narrow and self._at_least:
                 sums -= np.sign(sums)
+            elif is_narrow:
+                for at in range(0, sums.size, width):
+                    if (start + at) // width in self._total.wrapped:
+                        sums[at : at + width] = 0
             for tensor, at in self._scales.parts(start, sums.size):
                 part, shift = sums[at], self._scales.shift(tensor) if is_narrow else 0
                 peak = max(-int(part.min()), int(part.max())) << shift
@@ -111,4 +95,7 @@ class Widened:
 
     def next_levels(self) -> bytes:
         """The next round's levels, once all blocks have been read."""
-        return bytes(self._scales.next_level(tensor, peak) for tensor, peak in enumerate(self._peaks))
+        width = self.layout.width
+        reset = {tensor for leaf in self._total.wrapped for tensor, _ in self._scales.parts(leaf * width, width)}
+        peaks = enumerate(self._peaks)
+        return bytes(0 if tensor in reset else self._scales.next_level(tensor, peak) for tensor, peak in peaks)

@@ -12,7 +12,7 @@ in blocks that fit in the CPU cache.
 | 32 bits    | 3 bytes, hashed as 4 | 4 bytes    |
 
 In 8-bit and 16-bit jobs, each *narrow* leaf begins with a slot for its scale. If it is masked, it instead ends with a
-checksum of four bytes. Leaves with padding or `wide` values are not narrow, and are encoded as at full precision.
+checksum of eight bytes. Leaves with padding or `wide` values are not narrow, and are encoded as at full precision.
 """
 
 from bisect import bisect_right
@@ -118,7 +118,7 @@ class Layout:
 
     def _bytes(self, start: int, stop: int, slot_bytes: int) -> int:
         narrow, size = self._narrow_count(start, stop), self.aggregation.bits // 8
-        narrow_bytes = self.leaf * size + (4 if self.aggregation.secure else size)
+        narrow_bytes = self.leaf * size + (8 if self.aggregation.secure else size)
         return narrow * narrow_bytes + (stop - start - narrow) * self.leaf * slot_bytes
 
     def _narrow_count(self, start: int, stop: int) -> int:

@@ -66,8 +66,8 @@ class Unmasker:
             raise UnmaskError("the unmasked sum is out of range: a participant sent a wrong mask, update or sum")
         return values
 
-    def unmask_ring(self, masked: RingLeaves, offset: int) -> Int32s:
-        """Like `unmask`, for narrow leaves. A wrong mask fails each leaf's checksum, except with probability 2^-32."""
+    def unmask_ring(self, masked: RingLeaves, offset: int) -> tuple[Int32s, NDArray[np.bool_]]:
+        """Like `unmask`, for narrow leaves. Also returns which of them have wrapped."""
         leaves = masked.view(np.uint8).copy().view(masked.dtype)
         self._masks.add_to_ring(leaves, offset)
         return unpack_ring(leaves)

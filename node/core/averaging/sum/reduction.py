@@ -54,6 +54,8 @@ class Total:
         kept = len(weights) - 2 * trimmed_count(aggregation, len(weights))
         self.weight = kept if aggregation.is_robust else sum(weights)
         """The divisor of the mean: the contributors' weights, or the number of values that a robust rule keeps."""
+        self.wrapped: set[int] = set()
+        """The masked 16-bit leaves whose sums exceed their ring, among the blocks read so far."""
         self._results = results
         self._unmasker = unmasker
 
@@ -86,7 +88,9 @@ class Total:
             return np.frombuffer(packed, "<i4")
         offset = layout.update_bytes(0, block.start) // 4
         if block.is_narrow:
-            return unmasker.unmask_ring(ring_leaves(packed, layout.leaf), offset)
+            sums, has_wrapped = unmasker.unmask_ring(ring_leaves(packed, layout.leaf), offset)
+            self.wrapped.update((block.start + np.flatnonzero(has_wrapped)).tolist())
+            return sums
         return unmasker.unmask(np.frombuffer(packed, "<i4"), offset)
 
 

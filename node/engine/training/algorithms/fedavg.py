@@ -17,7 +17,7 @@ from node.core.averaging.fedavg import (
     least_norm,
     limit_norm,
 )
-from node.core.averaging.fedavg.narrowing import Narrowed, with_carry
+from node.core.averaging.fedavg.narrowing import Narrowed
 from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
@@ -37,9 +37,9 @@ from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError, Statistics
 from node.ml.precision import precision_notes, precision_report
 
-_LOST_CARRY = (
-    "The values that exceeded the 16-bit range in round {} are lost, because a participant dropped out. Sent later, "
-    "they could expose this member's update. If this recurs, remove bits = 16."
+_WRAPPED = (
+    "The average update outgrew the 16-bit range, so this round's training of {:,} of {:,} parameters was discarded. "
+    "The next round has their full range. If this recurs, or was the last round, train again without bits = 16."
 )
 
 
@@ -93,20 +93,16 @@ class FedAvg(Algorithm):
         job, base = self.job.id, cast("bytes", state.body)
         data, _ = await site.load(partial(self.learner.load, job, state.preprocessing))
         async with site.heartbeat("training") as beat:
-            carry = await site.carry(state.scales) if self.job.aggregation.has_scales else None
             trained = await self.learner.train(job, state.preprocessing, data, record.training_round, base, beat.line)
         if trained.loss is not None:
             await site.record_loss(trained.loss)
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
         async with site.heartbeat("encoding its update"):
-            due = b"" if carry is None else carry.due
-            steps, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), due, record, site)
+            steps, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
         warnings = [*trained.warnings, *notes]
-        if carry is not None and carry.lost:
-            warnings.append(_LOST_CARRY.format(carry.lost))
         site.warn(warnings)
-        if carry is None:
+        if not self.job.aggregation.has_scales:
             return steps
         return Narrowed(
             steps,
@@ -114,9 +110,7 @@ class FedAvg(Algorithm):
             self._scales(state),
             weight=self.weight(site.org),
             secret=site.secret,
-            keep=carry.keep,
             warn=lambda more: site.warn([*warnings, *more]),
-            is_last=record.training_round == self.job.terms.rounds,
         )
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
@@ -151,7 +145,8 @@ class FedAvg(Algorithm):
         digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
         scales = b"" if widened is None else widened.next_levels()
         header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
-        return State(parameters, header, state.preprocessing, None, digest, stored, scales), [parameters]
+        notes = (_WRAPPED.format(len(total.wrapped) * total.layout.width, base.size),) if total.wrapped else ()
+        return State(parameters, header, state.preprocessing, None, digest, stored, scales, notes), [parameters]
 
     def check_terms(self) -> None:
         if self.job.exact:
@@ -207,11 +202,11 @@ class FedAvg(Algorithm):
         return least_norm(flat(state.body), sums, record.exponent, self._buffers(state.preprocessing))
 
     def _quantize(
-        self, state: State, new: Float32s, carry: bytes, record: TrainingRound, site: Site
+        self, state: State, new: Float32s, record: TrainingRound, site: Site
     ) -> tuple[Quantizer, tuple[str, ...]]:
-        """Clip the change and carry to the egress policy's limit. Also warns if the change doesn't fit `max_update`."""
+        """Clip the change to the egress policy's limit. Also warns if the change doesn't fit `max_update`."""
         base, buffers, terms = flat(state.body), self._buffers(state.preprocessing), self.job.aggregation
-        limited, max_update, dither = with_carry(new, carry), terms.max_update_billionths / BILLION, None
+        limited, max_update, dither = new, terms.max_update_billionths / BILLION, None
         if site.norm_max is not None:
             # This happens outside the worker, so a training program cannot bypass it.
             limited, norm = limit_norm(base, limited, site.norm_max)

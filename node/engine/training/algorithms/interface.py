@@ -51,6 +51,8 @@ class State:
     """That file, in the result of `advance`. The engine stores it, and keeps only its digest."""
     scales: bytes = b""
     """The levels of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
+    notes: tuple[str, ...] = ()
+    """Warnings for the operator about the round, in the result of `advance`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,24 +64,6 @@ class Initial:
     """The number of integers in every contribution to this job."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator."""
-
-
-class Carry(Protocol):
-    """What this member's contributions had to leave out. It stays encrypted on its disk."""
-
-    @property
-    def due(self) -> bytes:
-        """What the previous round kept, if its sum includes every participant."""
-        ...
-
-    @property
-    def lost(self) -> int:
-        """The latest round whose carry was discarded, or 0."""
-        ...
-
-    def keep(self, carry: bytes, clipped: Sequence[int]) -> None:
-        """Store what this contribution leaves out, and how many values of each tensor. Blocking; raises `OSError`."""
-        ...
 
 
 class Site(Protocol):
@@ -110,10 +94,6 @@ class Site(Protocol):
 
     def secret(self, purpose: str) -> bytes:
         """32 secret bytes, for this contribution and this purpose only."""
-        ...
-
-    async def carry(self, levels: bytes) -> Carry:
-        """The carry for a contribution with these scales. Raises `LearnerError` if they are forged, and `OSError`."""
         ...
 
     async def record_loss(self, loss: float) -> None:

@@ -5,11 +5,9 @@ from node.ledger.contracts.training.aggregation import BILLION, SIXTEEN_BITS_SIN
 from node.ledger.protocol import LATEST
 
 PRIVATE_SIXTEEN_BITS = "a private job cannot use bits = 16; remove bits"
-"""Its accounting covers neither changes that are carried to a later round nor a scale that follows the updates."""
+"""A round that outgrows its scale is discarded, and would still spend the budget."""
 SECURE_MINIMUM = 3
 """With two contributors, each could subtract its own update from the sum."""
-SIXTEEN_BITS_PARTICIPANTS_MAX = 16
-"""Members share the ring's range, so the mean's rounding error grows with their number."""
 MAX_UPDATE_MAX = 1_000_000
 MOMENTUM_MILLIONTHS_MAX = 999_999
 PRIVACY_COST_MAX = 10**10
@@ -67,11 +65,6 @@ def _secure(aggregation: Aggregation, participants: int, minimum: int) -> list[t
         (
             participants >= SECURE_MINIMUM,
             f"secure aggregation needs at least {SECURE_MINIMUM} participants, but the job has {participants}",
-        ),
-        (
-            aggregation.bits != 16 or participants <= SIXTEEN_BITS_PARTICIPANTS_MAX,
-            f"secure aggregation at 16 bits is too coarse for more than {SIXTEEN_BITS_PARTICIPANTS_MAX} participants; "
-            "remove bits",
         ),
         (minimum >= SECURE_MINIMUM, f"secure aggregation needs a minimum of at least {SECURE_MINIMUM}, not {minimum}"),
     ]

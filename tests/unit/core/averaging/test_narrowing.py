@@ -7,11 +7,11 @@ import numpy as np
 import pytest
 
 from node.core.averaging.fedavg import Dither, Quantizer, apply_sums
-from node.core.averaging.fedavg.narrowing import Narrowed, with_carry
-from node.core.averaging.fedavg.scales import LEVEL_MAX, UNANSWERED_MAX, Scales, Widened, follow_levels
-from node.core.averaging.sum import CommittedUpdate, Layout, Packer, RuleError, Total
+from node.core.averaging.fedavg.narrowing import Narrowed
+from node.core.averaging.fedavg.scales import HEADROOM, LEVEL_MAX, Scales, Widened
+from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
-from node.core.averaging.sum.ring import RING_MAX, add_ring, pack_ring, ring_leaves
+from node.core.averaging.sum.ring import RING_MAX, pack_ring, ring_leaves
 from node.core.averaging.sum.shares import UnmaskError
 from node.edge.transport.limits import CHUNK_BYTES_MAX
 from node.ledger.contracts.training import Aggregation
@@ -29,11 +29,11 @@ def scales_at(level, weights=WEIGHTS):
     return Scales([SIZE], bytes([level]), weights, EXPONENT)
 
 
-def narrowed(new, weight, scales, seed, base=ZEROS, keep=lambda *_: None, warn=len):
+def narrowed(new, weight, scales, seed, base=ZEROS, warn=len):
     derive = partial(secret, seed, weight)
     dither = Dither(derive, weight=weight, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(LAYOUT, base, np.asarray(new, np.float32), EXPONENT, dither=dither)
-    return Narrowed(steps, LAYOUT, scales, weight=weight, secret=derive, keep=keep, warn=warn)
+    return Narrowed(steps, LAYOUT, scales, weight=weight, secret=derive, warn=warn)
 
 
 def integers(models, weights, scales, seed=0, base=ZEROS):
@@ -90,17 +90,14 @@ def test_masks_cancel_for_any_contributors_and_weights(weights, dropped):
     assert abs(errors.mean()) < 0.05 * step
 
 
-@pytest.mark.parametrize("count", [3, 4, 7, 64])
-@pytest.mark.parametrize("level", [0, LEVEL_MAX])
-def test_no_sum_wraps_if_everyone_sends_the_largest_change(count, level):
-    weights = [511 // count] * count
-    sent = integers([np.resize([4.0, -4.0], SIZE)] * count, weights, scales_at(level, weights))
+@pytest.mark.parametrize("weights", [[511 // count] * count for count in (3, 4, 7, 64)] + [[448] + [1] * 63])
+def test_no_sum_wraps_at_level_0(weights):
+    sums = integers([np.resize([9.0, -9.0], SIZE)] * len(weights), weights, scales_at(0, weights)).sum(axis=0)
 
-    assert np.abs(sent).max() <= RING_MAX // count
-    assert level or (sent * np.resize([1, -1], SIZE) > 0).all()
+    assert RING_MAX // 3 < np.abs(sums).min() <= np.abs(sums).max() <= RING_MAX
 
 
-@pytest.mark.parametrize(("count", "error_max"), [(4, 0.006), (16, 0.05), (64, 0.4)])
+@pytest.mark.parametrize(("count", "error_max"), [(4, 0.006), (16, 0.012), (64, 0.03)])
 def test_the_settled_precision_falls_with_the_number_of_participants(count, error_max):
     weights, models = [511 // count] * count, changes(count, 0.01)
     level, exact = 0, models.mean(axis=0)
@@ -123,7 +120,7 @@ def test_a_change_below_one_step_is_unbiased_and_an_unchanged_value_is_zero():
 
 @pytest.mark.parametrize(
     ("spread", "weight", "level", "is_drowned"),
-    [(1e-4, 104, 0, True), (4e-4, 104, 0, True), (1e-4, 104, 4, False), (1e-3, 104, 0, False), (1e-2, 3, 0, False)],
+    [(1e-4, 104, 0, True), (2e-4, 104, 0, True), (1e-4, 104, 4, False), (1e-3, 104, 0, False), (1e-2, 3, 0, False)],
 )
 def test_a_member_warns_if_rounding_drowns_its_update(spread, weight, level, is_drowned):
     lines = []
@@ -144,17 +141,39 @@ def test_a_tensor_with_large_changes_does_not_hide_a_drowned_one(small, is_drown
     assert len(lines) == is_drowned
 
 
-def test_what_is_sent_and_what_is_carried_add_up_to_the_change():
-    scales, (change,), kept = scales_at(LEVEL_MAX), changes(1, 0.01), []
-    contribution = narrowed(change, 104, scales, 0, keep=lambda *arguments: kept.extend(arguments))
-    step = 2.0 ** (scales.shift(0) - 19) / 104
+def test_updates_beyond_the_ring_are_summed_exactly_if_they_cancel():
+    group, scales, (large, small) = Participants((170, 170, 170)), scales_at(LEVEL_MAX, [170] * 3), changes(2, 0.5)
+    total = unmasked(group, masked(group, [large, -large, small / 500], scales))
 
-    sent = contribution.values(0, SIZE) * step
-    contribution.finish()
+    mean, _ = mean_and_level(total, scales)
 
-    assert 0.2 < contribution.clipped / SIZE < 0.5
-    assert kept[1] == [contribution.clipped]
-    assert np.abs(with_carry(sent.astype(np.float32), kept[0]) - change).max() < step + 2.0**-19
+    assert np.abs(integers([large], [170], scales)).mean() > 10 * RING_MAX
+    assert not total.wrapped
+    assert np.abs(mean - small / 1500).max() < 3e-6
+
+
+@pytest.mark.parametrize(
+    "turns", [{0: 1}, {3: 1, 4: -1}, {3: 1, 4: -1, 8: -1, 9: 1}, {255: 1 << 13}], ids=["one", "two", "four", "far"]
+)
+def test_a_leaf_that_wraps_counts_as_zero_and_resets_the_scale(turns):
+    values = np.full((LAYOUT.count, LAYOUT.leaf), 100)
+    values[17, list(turns)] += np.array(list(turns.values())) << 16
+    total = total_of(values.ravel(), 510)
+
+    mean, level = mean_and_level(total, scales_at(LEVEL_MAX))
+
+    assert (total.wrapped, level) == ({17}, 0)
+    assert np.flatnonzero(mean == 0).tolist() == list(range(17 * LAYOUT.leaf, 18 * LAYOUT.leaf))
+
+
+@pytest.mark.parametrize("level", range(LEVEL_MAX + 1))
+def test_the_next_range_is_the_smallest_with_headroom_and_at_least_half_as_large(level):
+    scales = scales_at(level)
+    for peak in (1, 511, 512, 1023, 1024, 5000, RING_MAX):
+        ranges = [RING_MAX * 2.0 ** (level - other) for other in range(min(level + 1, LEVEL_MAX) + 1)]
+        fitting = [other for other, range_ in enumerate(ranges) if range_ >= HEADROOM * peak]
+
+        assert scales.next_level(0, peak << scales.shift(0)) == max(fitting, default=0)
 
 
 @pytest.mark.parametrize("leaf", [256, 1 << 14])
@@ -196,7 +215,7 @@ def test_the_checksums_sum_depends_only_on_the_values_sum():
             updates.append(CommittedUpdate(LAYOUT, packed, SEED))
         return reduced(updates, [1] * len(parts)).root
 
-    parts = np.random.default_rng(0).integers(-8191, 8192, (4, SIZE))
+    parts = np.random.default_rng(0).integers(-(1 << 24), 1 << 24, (4, SIZE))
 
     assert sum_of(parts) == sum_of([parts.sum(axis=0)])
 
@@ -205,7 +224,7 @@ def test_every_byte_of_a_leaf_has_a_mask_of_its_own():
     layout = replace(LAYOUT, wide=((300, 301), (5_000, 5_600)))
     dither = Dither(secret, weight=191, exponent=EXPONENT, max_update=4.0)
     steps = Quantizer(layout, ZEROS, ZEROS, EXPONENT, dither=dither)
-    zeros = Narrowed(steps, layout, scales_at(0), weight=191, secret=secret, keep=lambda *_: None, warn=len)
+    zeros = Narrowed(steps, layout, scales_at(0), weight=191, secret=secret, warn=len)
 
     words = np.frombuffer(Packer(layout, zeros, SEED, Participants(WEIGHTS).masker("a")).finish().update.packed, "<u4")
 
@@ -213,131 +232,30 @@ def test_every_byte_of_a_leaf_has_a_mask_of_its_own():
     assert np.unique(words).size == words.size
 
 
-@pytest.mark.parametrize("weights", [WEIGHTS, (230, 153, 87, 41)])
-def test_a_saturated_sum_does_not_show_who_has_which_sign(weights):
-    """The attacker has the smallest weight, and subtracts its own contribution."""
-    others, scales = weights[:3], scales_at(LEVEL_MAX, weights)
-    signs = np.sign(changes(3, 1))
-    sums = integers(signs, others, scales).sum(axis=0)
-    patterns = (signs > 0).T @ [1, 2, 4]
-
-    # The best guess for each value of the sum, learned from the true signs.
-    bins = np.unique(sums // 1024, return_inverse=True)[1]
-    counts = np.zeros((bins.max() + 1, 8))
-    np.add.at(counts, (bins, patterns), 1)
-    assert counts.max(axis=1).sum() / SIZE < 0.16
-    assert all(abs((np.sign(sums) == own).mean() - 0.5) < 0.02 for own in signs)
-
-
-def recovered(sums, truth, limit):
-    """The correlation with the best function of the sum, learned from the true values."""
-    bins = np.unique(np.floor(16 * sums / limit), return_inverse=True)[1]
-    return correlation((np.bincount(bins, truth) / np.bincount(bins))[bins], truth)
+@pytest.mark.parametrize("weights", [WEIGHTS[:3], (230, 153, 87), (48, *[30] * 14)], ids=["four", "skewed", "sixteen"])
+@pytest.mark.parametrize("size", [0.003, 0.01, 0.03, 1.0])
+def test_no_scales_show_more_of_a_members_signs_than_the_full_sum(weights, size):
+    """A quorum repeats the round at every scale, and subtracts its own update. Adam's changes cluster at ± a bound."""
+    models = size * np.tanh(3 * changes(len(weights), 1))
+    full = np.dot(weights, models)
+    for level in range(LEVEL_MAX + 1):
+        scales = scales_at(level, (*weights, 30))
+        total = total_of(integers(models, weights, scales, level).sum(axis=0), 510)
+        # All that a ring adds to the full sum is each member's rounding and dither.
+        residuals = (total.values() - np.rint(full * 2.0 ** (19 - scales.shift(0))).astype(np.int32)).astype(np.int16)
+        assert np.abs(residuals).max() <= len(weights) + 1 + (sum(weights) >> scales.shift(0))
+        assert all(correlation(residuals, np.sign(own)) < 0.04 for own in models)
 
 
-def test_a_scale_that_clips_all_others_does_not_isolate_the_lightest_member():
-    weights = (300, 200, 5, 6)
-    scales, models = scales_at(LEVEL_MAX, weights), changes(3, 0.15)
-    sent = integers(models, weights[:3], scales)
-    at_the_limit = np.sign(models[:2]).sum(axis=0) * scales.limit + sent[2]
-
-    assert recovered(at_the_limit, models[2], scales.limit) > 0.95
-    assert recovered(sent.sum(axis=0), models[2], scales.limit) < 0.5
-
-
-@pytest.mark.parametrize("weights", [(130, 30), (100, 25, 25), (60, 40, 40), (73, 73)])
-@pytest.mark.parametrize("spread", [0.005, 0.01, 0.02, 0.1])
-def test_a_clipped_sum_and_its_bare_carry_show_a_member_no_better_than_equal_weights_do(weights, spread):
-    """The second base changes nothing, and the best linear estimator is learned from the true values."""
-    everyone, models = (*weights, 70, 70, 70, 70), changes(len(weights), spread)
-    scales = scales_at(LEVEL_MAX, everyone)
-    first, full = integers(models, weights, scales).sum(axis=0) * 2.0 ** (scales.shift(0) - 19), weights @ models
-    seen = np.c_[first, full - first]
-
-    for own in models:
-        estimate = seen @ np.linalg.lstsq(seen, own, rcond=None)[0]
-        assert correlation(estimate, own) < max(correlation(full, own), len(weights) ** -0.5) + 0.04
-
-
-@pytest.mark.parametrize(
-    ("before", "level", "rounds", "clipped", "why"),
-    [
-        (0, 10, 1, 0, "by half"),
-        (3, 7, 3, 0, "by half"),
-        (10, 10, 1, 32, "not grown"),
-        (10, 6, 1, 32, "not grown"),
-        (10, 10, 5, 32, "not grown"),
-        (3, 1, 1, 32, "not grown"),
-    ],
-)
-def test_a_member_rejects_levels_that_no_true_sums_give(before, level, rounds, clipped, why):
-    with pytest.raises(RuleError, match=why):
-        follow_levels(bytes([0, before]), bytes([0, level]), rounds, [0, clipped])
-
-
-def test_a_few_clipped_values_stand_until_the_range_grows():
-    assert follow_levels(bytes([9, 9]), bytes([10, 4]), 1, [UNANSWERED_MAX] * 2) == (UNANSWERED_MAX, 0)
-
-
-@pytest.mark.parametrize("weights", [WEIGHTS, (500, 5, 3, 2)])
-def test_no_member_rejects_the_levels_of_true_sums(weights):
-    """Updates jump by factors of up to 10,000, have outliers, and members are absent for many rounds."""
-    generator, level, clippings = np.random.default_rng(0), 0, 0
-    used = [(1, 0, 0)] * 4
-    for number in range(1, 241):
-        scales, sums, absent = scales_at(level, weights), 0, number // 13 % 5
-        spread = 10 ** generator.uniform(-4, 0) if generator.random() < 0.2 else 1e-4
-        for at in set(range(4)) - {absent}:
-            last, before, count = used[at]
-            (count,) = follow_levels(bytes([before]), bytes([level]), number - last, [count])
-            change = generator.standard_t(3, SIZE) * spread
-            contribution = narrowed(change, weights[at], scales, (number, at))
-            sums += contribution.values(0, SIZE)
-            contribution.finish()
-            used[at], clippings = (number, level, count + contribution.clipped), clippings + (contribution.clipped > 31)
-        level = scales.next_level(0, int(np.abs(sums).max()) << scales.shift(0))
-
-    assert clippings > 10
-
-
-@pytest.mark.parametrize("others", [0, -0.5, -1, 0.3])
-def test_whatever_the_others_send_half_of_the_clipped_values_make_the_range_grow(others):
-    scales = scales_at(LEVEL_MAX)
-
-    (sent,) = integers([np.ones(SIZE)], [191], scales)
-
-    assert np.mean(2 * np.abs(sent + others * scales.limit) > scales.limit) > 0.49
-
-
-def test_a_backup_reducer_that_replaces_the_sum_cannot_keep_a_member_clipped():
-    """After the seeds are revealed, it can make any sum pass the checksum."""
-    group, scales, models = Participants(WEIGHTS), scales_at(9), changes(4, 0.1)
-    updates, own = masked(group, models, scales), narrowed(models[1], WEIGHTS[1], scales, "b")
-    Packer(LAYOUT, own, SEED, Masker("b", {})).finish()
-    _, true_level = mean_and_level(unmasked(group, updates), scales)
-    difference = memoryview(bytearray(LAYOUT.update_bytes(0, LAYOUT.count)))
-    forged = pack_ring(1 - unmasked(group, updates).values(), LAYOUT.leaf, difference)
-    add_ring(ring_leaves(updates["a"].packed, LAYOUT.leaf), forged)
-
-    _, level = mean_and_level(unmasked(group, updates), scales)
-
-    assert (true_level, level) == (4, 10)
-    assert follow_levels(scales.levels, bytes([true_level]), 1, [own.clipped]) == (0,)
-    with pytest.raises(RuleError, match="not grown"):
-        follow_levels(scales.levels, bytes([level]), 1, [own.clipped])
-
-
-def test_a_contributor_that_cancels_the_mean_cannot_hold_the_scale_down():
+def test_a_contributor_that_cancels_the_mean_cannot_lower_the_scale_faster_or_below_the_floor():
     """It knows the others' updates, but not their rounding, and subtracts what it expects them to send."""
-    models, level, clipped = changes(3, 0.05), 0, []
-    for number in range(30):
-        scales = scales_at(level)
+    models, levels = changes(3, 0.05), [0]
+    for number in range(12):
+        scales = scales_at(levels[-1])
         sent, expected = (integers(models, WEIGHTS[:3], scales, (who, number)).sum(axis=0) for who in ("honest", "own"))
-        clipped.append(np.mean(np.abs(models[0]) * 191 * 2**19 > scales.limit << scales.shift(0)))
-        before, (_, level) = level, mean_and_level(total_of((sent - expected).clip(-RING_MAX, RING_MAX), 510), scales)
-        assert level <= before + 1
+        levels.append(mean_and_level(total_of(sent - expected, 510), scales)[1])
 
-    assert 0 < max(clipped) < 0.005
+    assert levels == [*range(LEVEL_MAX), *[LEVEL_MAX] * 3]
 
 
 def test_a_contributor_that_fills_the_ring_only_resets_the_scale_and_moves_the_mean_by_max_update():

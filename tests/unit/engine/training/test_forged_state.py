@@ -265,7 +265,7 @@ async def test_a_model_that_was_cached_under_another_recipe_is_not_trained(tmp_p
 
         await adopt_while_running(victim, dict(world.bench.state.values))
 
-        assert victim.engine.status()["trouble"].startswith("Rejected the model that the participants agreed on")
+        assert any("Rejected the model that the participants agreed on" in line for line in victim.log)
         assert not list(tmp_path.glob("m0/inputs/*-1.sealed"))
 
 

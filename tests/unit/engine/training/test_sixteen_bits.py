@@ -21,7 +21,6 @@ from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError, Statistics, Trained
-from node.simulation.sites import MemoryCarry
 from tests.tools.secure_world import ROWS
 from tests.tools.server_optimizers import server_steps
 from tests.tools.training import FakeLearner, TrainingWorld
@@ -98,7 +97,7 @@ def warnings(world, org):
     return " ".join(world.members[org].engine.status()["notes"])
 
 
-def clippings(world, org):
+def has_wrapped(world, org):
     return "16-bit range" in warnings(world, org)
 
 
@@ -114,9 +113,6 @@ async def forge_scales(world, levels_after):
     class Forger(FedAvg):
         levels = None
 
-        async def contribute(self, state, record, site):
-            return await super().contribute(state, record, Unguarded(site))
-
         def advance_in_parts(self, state, record, total, previous):
             self.levels = levels_after(record.training_round)
             return super().advance_in_parts(state, record, total, previous)
@@ -128,19 +124,6 @@ async def forge_scales(world, levels_after):
         await world.members[org].stop()
         world.members[org].learner.fedavg = Forger
         world.members[org].start()
-
-
-class Unguarded:
-    """A site that accepts any scales."""
-
-    def __init__(self, site):
-        self._site = site
-
-    def __getattr__(self, name):
-        return getattr(self._site, name)
-
-    async def carry(self, levels):
-        return MemoryCarry()
 
 
 @pytest.mark.parametrize("aggregation", [SECURE, PLAIN], ids=["secure", "plain"])
@@ -159,7 +142,7 @@ async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggreg
 
 async def test_each_tensor_has_a_scale_that_halves_down_to_the_floor(tmp_path):
     sizes = {"frozen": 600, "large": 900, "late": 700, "scalar": 1, "small": 3_000}
-    factors = [np.repeat([0, 1, 0.1 * (number > 10), 1e-4, 1e-4], list(sizes.values())) for number in range(1, 13)]
+    factors = [np.repeat([0, 1, 0.05 * (number > 10), 1e-4, 1e-4], list(sizes.values())) for number in range(1, 13)]
 
     async with running(tmp_path, factors, sizes=sizes) as world:
         await world.finished()
@@ -174,78 +157,45 @@ async def test_each_tensor_has_a_scale_that_halves_down_to_the_floor(tmp_path):
     assert not parameters(files[12])[:600].any()
     assert errors[2_200:].max() < 3e-6
     assert np.abs(parameters(files[1]) - means(world)[0])[2_200] < 2e-6
-    assert not any(clippings(world, org) for org in world.orgs)
+    assert not any(has_wrapped(world, org) for org in world.orgs)
 
 
 JUMP = [5e-5] * 10 + [0.05] * 3
 """The scale is at its floor when the updates grow a thousandfold."""
 
 
-@pytest.mark.parametrize("factors", [JUMP, [1e-3] * 10 + [0.01, 0.1, 1, 1, 1]], ids=["at once", "in three rounds"])
-async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, factors):
-    async with running(tmp_path, factors) as world:
+@pytest.mark.parametrize("growth", [[10, 100, 1000, 1000], [31, 1000, 1000]], ids=["in three rounds", "in two"])
+async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, growth):
+    async with running(tmp_path, 1e-3 * np.array([1] * 10 + growth)) as world:
+        model = parameters(await world.finished())
+        assert not has_wrapped(world, "m0")
+
+    assert np.abs(model - sum(means(world))).max() < 2e-3
+
+
+async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
+    async with running(tmp_path, JUMP) as world:
         await world.finished()
-        models = [parameters(model_file(world, number)) for number in range(1, len(factors) + 1)]
+        steps = changes(world, 11)
+        assert all("Round 11: The average update outgrew" in warnings(world, org) for org in world.orgs)
 
-    errors = np.abs(np.array(models) - np.cumsum(means(world), axis=0)).max(axis=1)
-    assert errors[-1] < 4e-3
-    if factors is JUMP:
-        assert errors[10] > 0.02
-        assert errors[11] < 2e-3
+    # The last leaf has padding, and therefore 32 bits.
+    assert not steps[0][:4_864].any()
+    assert np.abs(steps[0] - means(world)[10])[4_864:].max() < 1e-5
+    assert np.abs(steps[1:] - means(world)[11:]).max() < 5e-4
+    assert sum("4,864 of 5,000 parameters was discarded" in line for line in world.members["m0"].log) == 1
 
 
-@pytest.mark.parametrize(("number", "phase"), [(11, Phase.REDUCING), (12, Phase.COMMITTING), (12, Phase.CLOSING)])
-async def test_a_restart_neither_loses_nor_repeats_the_carry(tmp_path, number, phase):
-    async with running(tmp_path, JUMP, minimum=4) as world:
-        killed = world.kill_at("m1", number, phase)
+@pytest.mark.parametrize("phase", [Phase.REDUCING, Phase.CLOSING])
+async def test_a_member_with_a_norm_limit_restarts_with_an_update_that_has_wrapped(tmp_path, phase):
+    async with running(tmp_path, JUMP, norm_max=1.0, minimum=4) as world:
+        killed = world.kill_at("m1", 11, phase)
         await world.until(lambda _: bool(killed))
         await killed[0]
         world.members["m1"].start()
-        model = parameters(await world.finished())
-        await asyncio.sleep(5)
-
-    assert clippings(world, "m0")
-    assert np.abs(model - sum(means(world))).max() < 2e-3
-    assert not list(tmp_path.glob("*/inputs/*carry*"))
-
-
-async def drop_once(world, org, number):
-    """The member commits in that round, but is not a contributor."""
-    killed = world.kill_at(org, number, Phase.REDUCING)
-    await world.until(lambda job: job.training_round > number)
-    await killed[0]
-    world.members[org].start()
-
-
-async def test_a_dropped_update_leaves_no_carry(tmp_path):
-    async with running(tmp_path, [5e-5] * 15) as world:
-        world.members["m1"].learner.factors = [*JUMP[:11], *[5e-5] * 4]
-        await drop_once(world, "m1", 11)
-        model = parameters(await world.finished())
-
-    record = world.record(11)
-    assert "m1" in {commitment.org for commitment in record.commitments} - set(record.candidates)
-    assert "m1" in world.record(14).candidates
-    assert np.abs(model - sum(means(world))).max() < 2e-3
-
-
-@pytest.mark.parametrize(("absent", "number"), [("m1", 12), ("m2", 11)], ids=["it returns", "another returns"])
-async def test_a_carry_that_other_contributors_may_lack_is_discarded_with_a_warning(tmp_path, absent, number):
-    async with running(tmp_path, [*JUMP[:11], *[5e-5] * 4]) as world:
-        await drop_once(world, absent, number)
-        await world.finished()
-        later = changes(world, number + 1)
-        assert "in round 11 are lost" in warnings(world, "m1")
-
-    assert "m1" in set(world.record(11).candidates) & set(world.record(14).candidates)
-    assert np.abs(np.corrcoef(world.members["m1"].learner.update(11), later)[0, 1:]).max() < 0.06
-
-
-async def test_values_that_the_last_round_clips_are_reported_as_lost(tmp_path):
-    async with running(tmp_path, JUMP[:11]) as world:
         await world.finished()
 
-        assert "They are lost, because this is the last round" in warnings(world, "m1")
+        assert has_wrapped(world, "m1")
 
 
 @pytest.mark.parametrize(("max_update_billionths", "is_drowned"), [(4 * 10**9, True), (100_000, False)])
@@ -258,33 +208,6 @@ async def test_small_updates_get_a_warning_whose_advice_works(tmp_path, max_upda
 
     exact = sum(server_steps(term.name, term.values, means(world)))
     assert (np.linalg.norm(model - exact) > 0.01 * np.linalg.norm(exact)) == is_drowned
-
-
-async def test_a_carry_from_a_backup_is_not_sent_again(tmp_path):
-    async with running(tmp_path, [*JUMP, 0.05], minimum=4) as world:
-        world.delay = lambda _org: 0.01
-        await world.until(lambda job: job.training_round == 11 and job.current.phase is Phase.REDUCING)
-        (path,) = tmp_path.glob("m1/inputs/*carry*")
-        backup = path.read_bytes()
-        await world.until(lambda job: job.training_round == 13 and job.current.phase is Phase.REDUCING)
-        await world.members["m1"].stop()
-        assert path.read_bytes() != backup
-        path.write_bytes(backup)
-        world.members["m1"].start()
-        model = parameters(await world.finished())
-
-    assert np.abs(model - sum(means(world))).max() < 2e-3
-
-
-async def test_norm_max_limits_the_update_with_its_carry(tmp_path):
-    async with running(tmp_path, JUMP, norm_max=1.0) as world:
-        for member in world.members.values():
-            member.learner.update = world.members["m0"].learner.update
-        await world.finished()
-        steps = changes(world, 11)
-
-    assert np.linalg.norm(steps[0]) < 0.5
-    assert 0.98 < np.linalg.norm(steps[1]) < 1.002
 
 
 @pytest.mark.parametrize(("norm_max", "is_sent"), [(0.01, True), (0.001, False)])
@@ -324,7 +247,7 @@ async def test_the_scale_follows_the_mean_and_not_the_server_optimizers_step(tmp
 
     term = options.get("server_optimizer") or term_of("sgd", {"server_learning_rate": 1, "momentum": 0.9})
     assert np.abs(parameters(file) - sum(server_steps(term.name, term.values, means(world)))).max() < 6e-3
-    assert list(modelfile.update_scales(file)) == [4, 4]
+    assert list(modelfile.update_scales(file)) == [3, 3]
 
 
 @pytest.mark.parametrize("rule", [Rule.MEDIAN, Rule.TRIMMED_MEAN])
@@ -348,7 +271,7 @@ async def test_a_wrong_mask_fails_the_job(tmp_path):
 
 @pytest.mark.parametrize(
     ("scales", "why"),
-    [(b"\x0b\x00", "from 0 to 10"), (b"\x00", "each of its 2"), (b"", "each of its 2"), (b"\x02\x00", "by half")],
+    [(b"\x0b\x00", "from 0 to 10"), (b"\x00", "each of its 2"), (b"", "each of its 2")],
 )
 async def test_a_member_does_not_train_on_forged_scales(tmp_path, scales, why):
     async with running(tmp_path, [1e-3] * 2) as world:
@@ -360,45 +283,16 @@ async def test_a_member_does_not_train_on_forged_scales(tmp_path, scales, why):
     assert "m3" not in {commitment.org for commitment in world.record(2).commitments}
 
 
-async def test_a_member_refuses_a_late_jump_of_the_scales(tmp_path):
-    async with running(tmp_path, [1.0] * 14) as world:
-        await forge_scales(world, lambda number: b"\x0a\x0a" if number >= 10 else None)
+async def test_forged_scales_do_not_separate_a_large_update_from_the_others(tmp_path):
+    """m3's values alone exceed the ring. The round after has no new change, and shows nothing of them."""
+    async with running(tmp_path, [1e-4, 1e-4, 0]) as world:
+        await forge_scales(world, lambda number: b"\x0a\x0a" if number == 1 else None)
+        world.members["m3"].learner.factors = [1e-4, 1.0, 0]
         await world.finished()
+        steps = changes(world, 2)
 
-    assert [number for number in range(9, 15) if "m3" in world.record(number).candidates] == [9, 10]
-    assert any("faster than by half" in line and "lepton job leave" in line for line in world.members["m3"].log)
-
-
-@pytest.mark.parametrize(("outliers", "rounds"), [(5_000, [11]), (12, [11, 12, 13])], ids=["all values", "a few"])
-async def test_a_member_refuses_scales_that_keep_clipping_it_even_after_a_restart(tmp_path, outliers, rounds):
-    async with running(tmp_path, [5e-5] * 15) as world:
-        await forge_scales(world, lambda number: bytes([min(number, 10)] * 2))
-        large = np.repeat([1, 5e-5], [outliers, 5_000 - outliers])
-        world.members["m3"].learner.factors = [5e-5] * 10 + [large] * 5
-        await world.until(lambda job: job.training_round == rounds[-1] + 1)
-        await world.members["m3"].stop()
-        world.members["m3"].start()
-        await world.finished()
-
-    assert [number for number in range(11, 16) if "m3" in world.record(number).candidates] == rounds
-    assert any("have not grown" in line for line in world.members["m3"].log)
-
-
-@pytest.mark.parametrize("is_file_lost", [False, True])
-async def test_a_heavy_member_that_returns_to_much_finer_scales_contributes(tmp_path, is_file_lost):
-    async with running(tmp_path, [5e-5] * 18) as world:
-        world.members["m1"].learner.factors = [1.0] * 18
-        await world.until(lambda job: job.training_round == 3)
-        await world.members["m1"].stop()
-        await world.until(lambda job: job.training_round == 13)
-        if is_file_lost:
-            next(tmp_path.glob("m1/inputs/*carry*")).unlink()
-        world.members["m1"].start()
-        await world.finished()
-        assert clippings(world, "m1")
-
-    assert all("m1" in world.record(number).candidates for number in range(15, 19))
-    assert not any("Refusing" in line for member in world.members.values() for line in member.log)
+    assert "m3" in world.record(2).candidates
+    assert not steps[:, :4_864].any()
 
 
 async def test_a_daemon_rejects_a_private_recipe_that_declares_no_cost(tmp_path):

@@ -161,16 +161,6 @@ def test_16_bits_are_rejected_with_the_same_words_until_protocol_version_4(aggre
     bench.call("m0", "propose-with-aggregation", proposal)
 
 
-def test_secure_16_bit_jobs_have_at_most_16_participants():
-    terms = JobTerms("job", "tests", (), 1, 12, b"")
-    proposal = AggregationTerms(LeafTerms(terms, 256, None), replace(SECURE, bits=16))
-    orgs = [f"m{at:02}" for at in range(17)]
-
-    ContractBench(TRAINING, orgs[:16]).call("m00", "propose-with-aggregation", proposal)
-    with pytest.raises(Exception, match="more than 16 participants"):
-        ContractBench(TRAINING, orgs).call("m00", "propose-with-aggregation", proposal)
-
-
 def test_a_job_for_all_members_is_validated_against_their_number():
     bench = ContractBench(TRAINING, ["a", "b", "c"])
     proposal = AggregationTerms(LeafTerms(JobTerms("job", "tests", (), 1, 3, b""), 256, None), ROBUST)
