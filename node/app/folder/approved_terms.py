@@ -37,7 +37,7 @@ def _path(approvals: Path, id_: Digest) -> Path:
     return approvals / f"{id_.hex()}.terms"
 
 
-def _digest(view: JobView | StudyView) -> Digest:
+def _digest(view: JobView | StudyView) -> bytes:
     if isinstance(view, StudyView):
         return digest("lepton/approved/study", encode(view.terms))
     # A job can start without the participants that have not approved it.

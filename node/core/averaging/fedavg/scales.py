@@ -79,9 +79,9 @@ class Widened:
             if is_narrow and self._at_least:
                 sums -= np.sign(sums)
             elif is_narrow:
-                for at in range(0, sums.size, width):
-                    if (start + at) // width in self._total.wrapped:
-                        sums[at : at + width] = 0
+                for low in range(0, sums.size, width):
+                    if (start + low) // width in self._total.wrapped:
+                        sums[low : low + width] = 0
             for tensor, at in self._scales.parts(start, sums.size):
                 part, shift = sums[at], self._scales.shift(tensor) if is_narrow else 0
                 peak = max(-int(part.min()), int(part.max())) << shift
