@@ -2,9 +2,14 @@
 
 No value is clipped to fit the ring. Peers can influence the scales, and could choose one that clips only one member.
 The difference to an unclipped sum would then show that member's values.
+
+Stochastic rounding alone has a variance that depends on each value, which repeated rounds would reveal. So Gaussian
+noise is added first.
 """
 
 from collections.abc import Callable, Sequence
+from functools import cache
+from statistics import NormalDist
 from typing import Final
 
 import numpy as np
@@ -15,6 +20,8 @@ from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.masks import Keystream
 from node.core.averaging.sum.packing import Contribution
 
+_NOISE: Final = NormalDist(0, 0.6)
+"""In units of the ring. It damps the periodic part of the rounding variance by exp(-2π²σ²), or a thousandfold."""
 _SAMPLE_STRIDE: Final = 61
 """The rounding error is estimated from every so many values."""
 _ERROR_SHARE_MAX: Final = 0.5
@@ -26,6 +33,13 @@ _DROWNED: Final = (
     f"each of a job's first {LEVEL_MAX} rounds. To avoid it, lower max_update in the job's [aggregation] table "
     "to a few times the largest change of a parameter in one round, or remove bits = 16."
 )
+
+
+@cache
+def _noise_table(shift: int) -> Int32s:
+    """2^16 equally likely values of the noise, in weighted steps."""
+    half = np.rint([_NOISE.inv_cdf((at + 0.5) / (1 << 16)) * (1 << shift) for at in range(1 << 15)])
+    return np.concatenate([half, -half]).astype(np.int32)
 
 
 class Narrowed(Contribution):
@@ -58,7 +72,11 @@ class Narrowed(Contribution):
         values: Int32s = self._rounding.read(4 * start, 4 * steps.size).view("<i4")
         for tensor, at in self._scales.parts(start, steps.size):
             part, shift = values[at], self._scales.shift(tensor)
+            # The high half of each random word chooses the noise, and the low half rounds.
+            noise = _noise_table(shift).take(part.view("<u2")[1::2])
+            noise *= steps[at] != 0
             part &= (1 << shift) - 1
+            part += noise
             part += steps[at]
             part >>= shift
             sample = steps[at][::_SAMPLE_STRIDE].astype(np.float64)

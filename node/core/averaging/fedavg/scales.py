@@ -1,7 +1,8 @@
 """The public scales with which the weighted steps of a secure job fit into 16 bits.
 
-Each tensor has a *level*: how often its range has been halved. At level 0, no sum can wrap. The levels are part of
-the model file, so members that train on one base have the same ones.
+Each tensor has a *level*: how often its range has been halved. At level 0, no sum can wrap. The model file has a
+byte for each tensor, so members that train on one base have the same scales. Its low four bits are the level. The high
+four count the finest levels that are ruled out, because an earlier sum would not fit them.
 """
 
 from bisect import bisect_right
@@ -20,6 +21,10 @@ LEVEL_MAX: Final = 10
 """The floor. It resolves about as finely as a 32-bit job."""
 HEADROOM: Final = 32
 """The next range is at least this many times the peak of the sum."""
+RETURN_HEADROOM: Final = 2
+"""It is also at least this many times any earlier peak, since a learning rate schedule may restart."""
+ERROR_MAX: Final = 4
+"""Noise and rounding change a member's integer by less than this."""
 TENSOR_VALUES_MIN: Final = 16
 """Smaller tensors keep all their bits. Their mean says little about the updates, and a member could cancel it."""
 
@@ -27,13 +32,13 @@ TENSOR_VALUES_MIN: Final = 16
 class Scales:
     """The scales of one round."""
 
-    def __init__(self, sizes: Sequence[int], levels: bytes, weights: Sequence[int], exponent: int) -> None:
-        """`sizes` are the tensors', and `weights` those of all participants. Raises `RuleError` for invalid levels."""
-        if len(levels) != len(sizes) or max(levels, default=0) > LEVEL_MAX:
+    def __init__(self, sizes: Sequence[int], stored: bytes, weights: Sequence[int], exponent: int) -> None:
+        """`sizes` are the tensors', and `weights` those of all participants. Raises `RuleError` for invalid bytes."""
+        if len(stored) != len(sizes) or any(max(divmod(byte, 16)) > LEVEL_MAX for byte in stored):
             raise RuleError(f"the model needs a scale from 0 to {LEVEL_MAX} for each of its {len(sizes)} tensors")
-        self.levels, self.exponent, self.mean_weight = levels, exponent, sum(weights) / len(weights)
-        # Each member may round up.
-        most = RING_MAX - len(weights)
+        self.levels, self._finest = [byte % 16 for byte in stored], [LEVEL_MAX - byte // 16 for byte in stored]
+        self.exponent, self.weight, self.mean_weight = exponent, sum(weights), sum(weights) / len(weights)
+        most = RING_MAX - ERROR_MAX * len(weights)
         self._shift_max = max(((STEPS_MAX * sum(weights) - 1) // most).bit_length(), LEVEL_MAX)
         self._bounds = list(accumulate(sizes, initial=0))
 
@@ -50,13 +55,17 @@ class Scales:
             if low < high:
                 yield tensor, slice(low, high)
 
-    def next_level(self, tensor: int, peak: int) -> int:
-        """The level after a round in which the tensor's sum had this peak, in weighted steps."""
-        if peak == 0:
-            # A frozen tensor keeps its range for the round in which it starts to learn.
-            return self.levels[tensor]
-        fitting = ((RING_MAX << self._shift_max) // (HEADROOM * peak)).bit_length() - 1
-        return max(min(fitting, self.levels[tensor] + 1, LEVEL_MAX), 0)
+    def following(self, tensor: int, peak: int, *, has_wrapped: bool = False) -> int:
+        """The tensor's byte after a round in which its sum had this peak, in weighted steps."""
+        level, finest = 0 if has_wrapped else self.levels[tensor], self._finest[tensor]
+        # A frozen tensor keeps its range for the round in which it starts to learn.
+        if peak and not has_wrapped:
+            finest = min(finest, self._fitting(RETURN_HEADROOM * peak))
+            level = min(level + 1, finest, self._fitting(HEADROOM * peak))
+        return 16 * (LEVEL_MAX - finest) + level
+
+    def _fitting(self, steps: int) -> int:
+        return max(((RING_MAX << self._shift_max) // steps).bit_length() - 1, 0)
 
 
 class Widened:
@@ -77,7 +86,7 @@ class Widened:
         for start, sums in self._total.blocks():
             is_narrow = self.layout.is_narrow(start // width)
             if is_narrow and self._at_least:
-                sums -= np.sign(sums)
+                sums -= np.clip(sums, -ERROR_MAX, ERROR_MAX)
             elif is_narrow:
                 for low in range(0, sums.size, width):
                     if (start + low) // width in self._total.wrapped:
@@ -93,9 +102,11 @@ class Widened:
                     part <<= shift
             yield start, sums
 
-    def next_levels(self) -> bytes:
-        """The next round's levels, once all blocks have been read."""
-        width = self.layout.width
-        reset = {tensor for leaf in self._total.wrapped for tensor, _ in self._scales.parts(leaf * width, width)}
-        peaks = enumerate(self._peaks)
-        return bytes(0 if tensor in reset else self._scales.next_level(tensor, peak) for tensor, peak in peaks)
+    def next_scales(self) -> bytes:
+        """The next round's scales, once all blocks have been read. They leave room for members that were absent."""
+        width, scales = self.layout.width, self._scales
+        wrapped = {tensor for leaf in self._total.wrapped for tensor, _ in scales.parts(leaf * width, width)}
+        return bytes(
+            scales.following(tensor, peak * scales.weight // self.weight, has_wrapped=tensor in wrapped)
+            for tensor, peak in enumerate(self._peaks)
+        )

@@ -143,7 +143,7 @@ class FedAvg(Algorithm):
         for _ in parts:
             pass
         digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
-        scales = b"" if widened is None else widened.next_levels()
+        scales = b"" if widened is None else widened.next_scales()
         header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
         notes = (_WRAPPED.format(len(total.wrapped) * total.layout.width, base.size),) if total.wrapped else ()
         return State(parameters, header, state.preprocessing, None, digest, stored, scales, notes), [parameters]

@@ -50,7 +50,7 @@ class State:
     optimizer: Buffer | None = None
     """That file, in the result of `advance`. The engine stores it, and keeps only its digest."""
     scales: bytes = b""
-    """The levels of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
+    """The bytes of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator about the round, in the result of `advance`."""
 

@@ -8,7 +8,7 @@ import pytest
 
 from node.core.averaging.fedavg import Dither, Quantizer, apply_sums
 from node.core.averaging.fedavg.narrowing import Narrowed
-from node.core.averaging.fedavg.scales import HEADROOM, LEVEL_MAX, Scales, Widened
+from node.core.averaging.fedavg.scales import ERROR_MAX, HEADROOM, LEVEL_MAX, Scales, Widened
 from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Total
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.ring import RING_MAX, pack_ring, ring_leaves
@@ -56,7 +56,7 @@ def total_of(values, weight):
 def mean_and_level(total, scales):
     widened, mean = Widened(total, scales), np.empty_like(ZEROS)
     apply_sums(ZEROS, widened, EXPONENT, mean)
-    return mean, widened.next_levels()[0]
+    return mean, widened.next_scales()[0] % 16
 
 
 def masked(group, models, scales):
@@ -86,7 +86,7 @@ def test_masks_cancel_for_any_contributors_and_weights(weights, dropped):
 
     step = 2.0 ** (scales.shift(0) - 19) / sum(weights[dropped:])
     errors = mean - np.average(models[dropped:], axis=0, weights=weights[dropped:])
-    assert np.abs(errors).max() < len(updates) * step
+    assert np.abs(errors).max() < ERROR_MAX * len(updates) * step
     assert abs(errors.mean()) < 0.05 * step
 
 
@@ -97,7 +97,7 @@ def test_no_sum_wraps_at_level_0(weights):
     assert RING_MAX // 3 < np.abs(sums).min() <= np.abs(sums).max() <= RING_MAX
 
 
-@pytest.mark.parametrize(("count", "error_max"), [(4, 0.006), (16, 0.012), (64, 0.03)])
+@pytest.mark.parametrize(("count", "error_max"), [(4, 0.011), (16, 0.022), (64, 0.05)])
 def test_the_settled_precision_falls_with_the_number_of_participants(count, error_max):
     weights, models = [511 // count] * count, changes(count, 0.01)
     level, exact = 0, models.mean(axis=0)
@@ -112,7 +112,7 @@ def test_a_change_below_one_step_is_unbiased_and_an_unchanged_value_is_zero():
     scales = scales_at(0)
     step = 2.0 ** (scales.shift(0) - 19) / 67
 
-    (sent,) = integers([np.resize([-0.1 * step, 0], SIZE)], [67], scales)
+    sent = integers([np.resize([-0.1 * step, 0], SIZE)] * 10, [67] * 10, scales).ravel()
 
     assert sent[::2].mean() == pytest.approx(-0.1, abs=0.01)
     assert not sent[1::2].any()
@@ -173,7 +173,7 @@ def test_the_next_range_is_the_smallest_with_headroom_and_at_least_half_as_large
         ranges = [RING_MAX * 2.0 ** (level - other) for other in range(min(level + 1, LEVEL_MAX) + 1)]
         fitting = [other for other, range_ in enumerate(ranges) if range_ >= HEADROOM * peak]
 
-        assert scales.next_level(0, peak << scales.shift(0)) == max(fitting, default=0)
+        assert scales.following(0, peak << scales.shift(0)) % 16 == max(fitting, default=0)
 
 
 @pytest.mark.parametrize("leaf", [256, 1 << 14])
@@ -243,8 +243,39 @@ def test_no_scales_show_more_of_a_members_signs_than_the_full_sum(weights, size)
         total = total_of(integers(models, weights, scales, level).sum(axis=0), 510)
         # All that a ring adds to the full sum is each member's rounding and dither.
         residuals = (total.values() - np.rint(full * 2.0 ** (19 - scales.shift(0))).astype(np.int32)).astype(np.int16)
-        assert np.abs(residuals).max() <= len(weights) + 1 + (sum(weights) >> scales.shift(0))
+        assert np.abs(residuals).max() <= ERROR_MAX * len(weights) + (sum(weights) >> scales.shift(0))
         assert all(correlation(residuals, np.sign(own)) < 0.04 for own in models)
+
+
+def test_repeated_rounds_do_not_show_a_light_members_signs_in_the_rounding_noise():
+    """Without added noise, the sums' variance and skewness give both honest values, and the weights their owners."""
+    weights, models, scales = (191, 20), changes(2, 3e-4), scales_at(0)
+    sums = np.array([integers(models, weights, scales, repeat).sum(axis=0) for repeat in range(300)])
+    mean, deviations = sums.mean(axis=0), sums - sums.mean(axis=0)
+    means = np.digitize(mean, np.quantile(mean, np.linspace(0, 1, 33)[1:-1]))
+
+    def share_guessed(*moments):
+        """By the majority of each cell in the first half of the values, and scored on the second."""
+        cells = means
+        for moment in moments:
+            ranks = np.empty(SIZE, int)
+            for group in np.unique(means):
+                ranks[means == group] = moment[means == group].argsort().argsort() * 3 // (means == group).sum()
+            cells = 3 * cells + ranks
+        votes = np.bincount(cells[: SIZE // 2], np.sign(models[1, : SIZE // 2]), cells.max() + 1)
+        return np.mean((votes[cells] > 0)[SIZE // 2 :] == (models[1, SIZE // 2 :] > 0))
+
+    assert share_guessed((deviations**2).mean(axis=0), (deviations**3).mean(axis=0)) < share_guessed() + 0.02
+
+
+def test_the_scale_leaves_room_for_an_absent_member():
+    weights, change = (500, 4, 4, 3), changes(1, 0.01)[0]
+    scales = scales_at(3, weights)
+
+    _, absent = mean_and_level(total_of(integers([change] * 3, weights[1:], scales).sum(axis=0), 11), scales)
+    _, present = mean_and_level(total_of(integers([change] * 4, weights, scales).sum(axis=0), 511), scales)
+
+    assert absent == present == 1
 
 
 def test_a_contributor_that_cancels_the_mean_cannot_lower_the_scale_faster_or_below_the_floor():

@@ -78,6 +78,10 @@ def parameters(file):
     return np.frombuffer(modelfile.open_model(file)[1], "<f4").astype(np.float64)
 
 
+def levels(file):
+    return [byte % 16 for byte in modelfile.update_scales(file)]
+
+
 def model_file(world, number, org="m0"):
     (path,) = (world.members[org].folder / "models").glob(f"*/round-{number}.safetensors")
     return path.read_bytes()
@@ -148,7 +152,7 @@ async def test_each_tensor_has_a_scale_that_halves_down_to_the_floor(tmp_path):
         await world.finished()
         files = [model_file(world, number) for number in range(13)]
 
-    frozen, large, late, _, small = np.array([list(modelfile.update_scales(file)) for file in files]).T
+    frozen, large, late, _, small = np.array(list(map(levels, files))).T
     assert small.tolist() == [*range(11), 10, 10]
     assert not frozen.any()
     assert not large.any()
@@ -173,6 +177,16 @@ async def test_a_thousandfold_warm_up_loses_nothing(tmp_path, growth):
     assert np.abs(model - sum(means(world))).max() < 2e-3
 
 
+async def test_cosine_annealing_with_warm_restarts_loses_nothing(tmp_path):
+    factors = np.tile(0.05 * (1 + np.cos(np.pi * np.arange(20) / 20)), 2)[:23]
+    async with running(tmp_path, factors) as world:
+        await world.finished()
+        assert not has_wrapped(world, "m0")
+
+        assert factors[20] > 100 * factors[19]
+        assert np.abs(changes(world, 21) - means(world)[20:]).max() < 1e-3
+
+
 async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     async with running(tmp_path, JUMP) as world:
         await world.finished()
@@ -182,7 +196,7 @@ async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     # The last leaf has padding, and therefore 32 bits.
     assert not steps[0][:4_864].any()
     assert np.abs(steps[0] - means(world)[10])[4_864:].max() < 1e-5
-    assert np.abs(steps[1:] - means(world)[11:]).max() < 5e-4
+    assert np.abs(steps[1:] - means(world)[11:]).max() < 1e-3
     assert sum("4,864 of 5,000 parameters was discarded" in line for line in world.members["m0"].log) == 1
 
 
@@ -247,7 +261,7 @@ async def test_the_scale_follows_the_mean_and_not_the_server_optimizers_step(tmp
 
     term = options.get("server_optimizer") or term_of("sgd", {"server_learning_rate": 1, "momentum": 0.9})
     assert np.abs(parameters(file) - sum(server_steps(term.name, term.values, means(world)))).max() < 6e-3
-    assert list(modelfile.update_scales(file)) == [3, 3]
+    assert levels(file) == [3, 3]
 
 
 @pytest.mark.parametrize("rule", [Rule.MEDIAN, Rule.TRIMMED_MEAN])
