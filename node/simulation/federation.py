@@ -196,8 +196,8 @@ class Federation:
             model = self._store(number, algorithm.advance(self._state, record, total, previous))
         except RuleError as error:
             raise SimulationError(f"cannot compute the model of round {number}: {error}") from error
-        for site in self._sites:
-            site.warn(self._state.notes)
+        for note in self._state.notes:
+            self._note(f"{WARNING}Round {number}: {note}")
         ranges = training.by_span(record.ranges).values() if job.aggregation.is_robust else zip(record.ranges)
         for index, entries in enumerate(ranges):
             for entry in entries:

@@ -29,7 +29,7 @@ from node.base.machine import usable_cores
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.progress import progress
 
-STUDIES: Final = 125
+STUDIES: Final = 80
 SITES: Final = ("a", "b", "c", "d")
 SHARES: Final = {"count": 0.01, "means": 0.37, "histogram": 0.02, "curves": 0.10, "logistic": 0.50}
 CUTS: Final = tuple(range(35, 80, 5))

@@ -20,8 +20,8 @@ from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.masks import Keystream
 from node.core.averaging.sum.packing import Contribution
 
-_NOISE: Final = NormalDist(0, 0.6)
-"""In units of the ring. It damps the periodic part of the rounding variance by exp(-2π²σ²), or a thousandfold."""
+_NOISE: Final = NormalDist(0, 0.8)
+"""In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""
 _SAMPLE_STRIDE: Final = 61
 """The rounding error is estimated from every so many values."""
 _ERROR_SHARE_MAX: Final = 0.5

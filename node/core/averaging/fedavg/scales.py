@@ -23,7 +23,9 @@ HEADROOM: Final = 32
 """The next range is at least this many times the peak of the sum."""
 RETURN_HEADROOM: Final = 2
 """It is also at least this many times any earlier peak, since a learning rate schedule may restart."""
-ERROR_MAX: Final = 4
+WRAP_LEVELS: Final = 3
+"""A wrapped sum hides its peak, so the range stays at least this many levels wider."""
+ERROR_MAX: Final = 5
 """Noise and rounding change a member's integer by less than this."""
 TENSOR_VALUES_MIN: Final = 16
 """Smaller tensors keep all their bits. Their mean says little about the updates, and a member could cancel it."""
@@ -57,9 +59,11 @@ class Scales:
 
     def following(self, tensor: int, peak: int, *, has_wrapped: bool = False) -> int:
         """The tensor's byte after a round in which its sum had this peak, in weighted steps."""
-        level, finest = 0 if has_wrapped else self.levels[tensor], self._finest[tensor]
+        level, finest = self.levels[tensor], self._finest[tensor]
+        if has_wrapped:
+            level, finest = 0, max(min(finest, level - WRAP_LEVELS), 0)
         # A frozen tensor keeps its range for the round in which it starts to learn.
-        if peak and not has_wrapped:
+        elif peak:
             finest = min(finest, self._fitting(RETURN_HEADROOM * peak))
             level = min(level + 1, finest, self._fitting(HEADROOM * peak))
         return 16 * (LEVEL_MAX - finest) + level

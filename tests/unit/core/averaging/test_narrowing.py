@@ -97,7 +97,7 @@ def test_no_sum_wraps_at_level_0(weights):
     assert RING_MAX // 3 < np.abs(sums).min() <= np.abs(sums).max() <= RING_MAX
 
 
-@pytest.mark.parametrize(("count", "error_max"), [(4, 0.011), (16, 0.022), (64, 0.05)])
+@pytest.mark.parametrize(("count", "error_max"), [(4, 0.014), (16, 0.028), (64, 0.06)])
 def test_the_settled_precision_falls_with_the_number_of_participants(count, error_max):
     weights, models = [511 // count] * count, changes(count, 0.01)
     level, exact = 0, models.mean(axis=0)
@@ -266,6 +266,29 @@ def test_repeated_rounds_do_not_show_a_light_members_signs_in_the_rounding_noise
         return np.mean((votes[cells] > 0)[SIZE // 2 :] == (models[1, SIZE // 2 :] > 0))
 
     assert share_guessed((deviations**2).mean(axis=0), (deviations**3).mean(axis=0)) < share_guessed() + 0.02
+
+
+def test_the_parity_of_a_sum_of_two_does_not_show_where_they_lie_on_the_grid():
+    scales, biases = scales_at(0), []
+    for offset in (4.0, 4.5):
+        change = np.full(SIZE, offset * 2.0 ** (scales.shift(0) - 19) / 128)
+        sums = np.array([integers([change, -change], (128, 128), scales, seed).sum(axis=0) for seed in range(60)])
+        biases.append(np.mean(1 - 2 * (sums & 1)))
+
+    # The standard error is 0.0014. Noise of 0.6 units gives a difference of 0.019.
+    assert abs(biases[0] - biases[1]) < 0.006
+
+
+def test_a_recurring_spike_stops_wrapping():
+    stored, wraps = b"\0", []
+    for number in range(1, 49):
+        scales = Scales([SIZE], stored, WEIGHTS, EXPONENT)
+        total = total_of(integers(changes(4, 1e-4 if number % 12 else 0.01), WEIGHTS, scales).sum(axis=0), 510)
+        widened = Widened(total, scales)
+        apply_sums(ZEROS, widened, EXPONENT, np.empty_like(ZEROS))
+        stored, wraps = widened.next_scales(), wraps + [number] * bool(total.wrapped)
+
+    assert wraps == [12]
 
 
 def test_the_scale_leaves_room_for_an_absent_member():

@@ -139,7 +139,9 @@ async def test_a_round_is_fedavg_in_at_most_3_6_bytes_per_value(tmp_path, aggreg
         world.sent.clear()
         model = parameters(await world.finished())
 
-    assert np.abs(model - means(world)[0]).max() < (1e-3 if aggregation.secure else 5e-5)
+    assert np.abs(model - means(world)[0]).max() < (2e-3 if aggregation.secure else 5e-5)
+    # Four members each add 0.9 units of 2^-13.
+    assert (model - means(world)[0]).std() < 2.3e-4
     assert abs((model - means(world)[0]).mean()) < 1e-6
     assert 3.4 < max(world.sent.values()) / length <= 3.6
 
@@ -196,7 +198,7 @@ async def test_a_thousandfold_jump_discards_one_round_with_a_warning(tmp_path):
     # The last leaf has padding, and therefore 32 bits.
     assert not steps[0][:4_864].any()
     assert np.abs(steps[0] - means(world)[10])[4_864:].max() < 1e-5
-    assert np.abs(steps[1:] - means(world)[11:]).max() < 1e-3
+    assert np.abs(steps[1:] - means(world)[11:]).max() < 2e-3
     assert sum("4,864 of 5,000 parameters was discarded" in line for line in world.members["m0"].log) == 1
 
 
