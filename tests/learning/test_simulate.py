@@ -294,3 +294,14 @@ def test_partial_means_counts_and_exports_are_explained(table, tmp_path, capsys)
     assert "Means leave out the sites that have no auc: none" in str(result)
     assert "include the rows of excluded labels" in capsys.readouterr().out
     assert "model.pt lacks the scaling" in result.notes[-1]
+
+
+def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
+    inside = 'optimizer.param_groups[0]["lr"] = 0.03 if epoch == 10 else 1e-6'
+    (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "128"))
+    settings = {"aggregation.secure": True, "aggregation.bits": 16}
+
+    with pytest.warns(UserWarning, match="Round 11: The average update outgrew the 16-bit range"):
+        lepton.simulate(
+            "train.py", ["north.pt", "south.pt", "north.pt"], arguments=[0], rounds=11, settings=settings, quiet=True
+        )
