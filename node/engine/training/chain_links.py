@@ -177,7 +177,7 @@ class ChainLinks:
         """Read from `peer` until cancelled. `route` is above 0 after a reset, and selects the first relay."""
         loop, own_id, peer_id, have = asyncio.get_running_loop(), self._links[peer].own_id, b"", 0
         await asyncio.sleep(PAUSE_S_MAX if route else 0)
-        heard_s, received = loop.time(), NO_MESSAGES
+        heard_s, received, id_route = loop.time(), NO_MESSAGES, -1
         while True:
             asked_s, source = loop.time(), self._source(peer, route)
             duration_ms = RESPONSE_MS_MAX if source.via is None else RELAYED_RESPONSE_MS
@@ -189,6 +189,8 @@ class ChainLinks:
                         raise BadChunk("the response has no header")
                     if header[:ID_BYTES] != peer_id:
                         peer_id, have, received = header[:ID_BYTES], 0, NO_MESSAGES
+                        # A relay that gives a second id may be forging them.
+                        id_route, route = route, route + (id_route == route)
                         await self._inbox.put(_Arrival(peer, own_id, peer_id, None))
                     if header[ID_BYTES:] != received:
                         self.reset(peer)

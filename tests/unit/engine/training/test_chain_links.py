@@ -13,7 +13,7 @@ from node.core.averaging.chained import Connected, Received
 from node.core.transfer import ChunkSource
 from node.edge.telemetry import SystemEntropy
 from node.engine.exchange.requests import Ask
-from node.engine.training.chain_links import ID_BYTES, RESPONSE_BYTES_MAX, UNREAD_RANGES_MAX, ChainLinks
+from node.engine.training.chain_links import ID_BYTES, NO_MESSAGES, RESPONSE_BYTES_MAX, UNREAD_RANGES_MAX, ChainLinks
 from node.engine.training.requests import ChainRequest
 from node.engine.training.sums_log import SumsLog
 from tests.tools.tree_jobs import TreeWorld
@@ -128,6 +128,19 @@ async def test_a_relay_that_forwards_only_headers_is_replaced():
             yield await anext(response)
 
     assert await received_on_one_stream(*linked({"r": withholding, "s": honest}), [b"1"]) == [b"1"]
+
+
+async def test_a_relay_that_keeps_restarting_the_stream_is_replaced():
+    async def restarting(request, serve):
+        async with aclosing(serve(request)) as response:
+            header = await anext(response)
+            if request.have:
+                yield bytes(ID_BYTES) + NO_MESSAGES
+            else:
+                yield header
+                yield await anext(response)
+
+    assert await received_on_one_stream(*linked({"r": restarting, "s": honest}), [b"1", b"2"]) == [b"1", b"2"]
 
 
 @pytest.mark.parametrize("acknowledges", [False, True])
