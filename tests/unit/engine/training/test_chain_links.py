@@ -131,7 +131,10 @@ async def test_a_relay_that_forwards_only_headers_is_replaced():
 
 
 async def test_a_relay_that_keeps_restarting_the_stream_is_replaced():
+    requests = []
+
     async def restarting(request, serve):
+        requests.append(request)
         async with aclosing(serve(request)) as response:
             header = await anext(response)
             if request.have:
@@ -141,6 +144,7 @@ async def test_a_relay_that_keeps_restarting_the_stream_is_replaced():
                 yield await anext(response)
 
     assert await received_on_one_stream(*linked({"r": restarting, "s": honest}), [b"1", b"2"]) == [b"1", b"2"]
+    assert len(requests) == 2
 
 
 @pytest.mark.parametrize("acknowledges", [False, True])
