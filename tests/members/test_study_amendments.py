@@ -42,6 +42,20 @@ async def test_changes_refer_to_the_last_approved_version():
         assert "adds '50.5'" in page
 
 
+async def test_changes_include_those_to_a_version_from_which_the_owner_withdrew():
+    async with study_cluster(1) as net:
+        first = await net.start()
+        stricter = await net.start({"k": 20}, amends=first)
+        await net.submit("m1", studies.CONTRACT, "withdraw", studies.Withdraw(stricter, ""))
+        study = await net.propose(amends=stricter)
+
+        details, notes = net.read("m1", "study", study=study.hex()), (await review(net))["notes"]
+
+    change = f"5 (was: 20), compared with study {stricter.hex()[:8]}"
+    assert (details["compared_with"], details["changes"][-1]) == (first.hex(), ["k", change])
+    assert f"changes since study {first.hex()[:8]}: k: {change}" in notes
+
+
 async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
     async with study_cluster(1, analyst=False) as net:
         await net.propose(with_score_as("score", "Score"))

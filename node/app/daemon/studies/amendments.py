@@ -75,8 +75,14 @@ def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | No
     )
 
 
-def study_changes(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
-    """What differs in the terms and the plan, as labels and values."""
+def study_changes(state: StateReader, org: OrgId, earlier: StudyView, study: StudyView) -> list[tuple[str, str]]:
+    """What differs from the `baseline`, as labels and values, and from a later version that the member has ended."""
+    rows, last = _differences(earlier, study), [*approved_versions(state, org, study), earlier][0]
+    further = (row for row in _differences(last, study) if row not in rows)
+    return [*rows, *((label, f"{text}, compared with study {last.id.hex()[:8]}") for label, text in further)]
+
+
+def _differences(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
     before, after = _terms(old), _terms(new)
     rows = [(label, f"{text} (was: {before[label]})") for label, text in after.items() if text != before[label]]
     try:

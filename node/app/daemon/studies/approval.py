@@ -423,7 +423,8 @@ class StudyApprovals:
     def _change_notes(self, study: StudyView) -> list[str]:
         if (earlier := baseline(self._state, self._org, study)) is None:
             return []
-        lines = [f"{label}: {text}" for label, text in study_changes(earlier, study)] or ["none"]
+        changes = study_changes(self._state, self._org, earlier, study)
+        lines = [f"{label}: {text}" for label, text in changes] or ["none"]
         return [f"changes since study {earlier.id.hex()[:8]}: {line}" for line in lines]
 
     async def _comparison_notes(self, study: StudyView, sha256: Digest, history: History) -> list[str]:

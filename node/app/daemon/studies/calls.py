@@ -132,6 +132,7 @@ class StudyCalls:
         found = self._study(study)
         queries = studies.queries(view(state, studies.CONTRACT), found.id, count)
         earlier = baseline(state, self.org, found)
+        changes = [] if earlier is None else study_changes(state, self.org, earlier, found)
         return {
             **self._summary(found),
             "plan": plan_fields(found),
@@ -139,7 +140,7 @@ class StudyCalls:
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
             "compared_with": None if earlier is None else earlier.id.hex(),
-            "changes": [] if earlier is None else [list(row) for row in study_changes(earlier, found)],
+            "changes": [list(row) for row in changes],
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
