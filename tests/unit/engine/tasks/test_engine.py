@@ -306,4 +306,5 @@ async def test_nothing_stays_in_memory_of_tasks_that_have_ended(members):
 
     # Locks and counters by member remain.
     await members.until(lambda: held() <= empty + 5)
-    assert members.task_store("bob").stored_tasks() == set()
+    # The files are deleted on a thread, after the memory is freed.
+    await members.until(lambda: members.task_store("bob").stored_tasks() == set())
