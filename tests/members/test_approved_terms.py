@@ -16,19 +16,13 @@ from node.engine.training.algorithms.statistics import NO_SAFEGUARDS
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobState, JobTerms
-from tests.members.test_validation import train
+from tests.members import test_validation
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 pytestmark = pytest.mark.slow
 
-RECIPE = {
-    "label": "disease",
-    "columns": [{"kind": "numeric", "name": "age"}],
-    "model": {"kind": "logistic"},
-    "training": {"epochs": 1, "batch_rows": 32, "optimiser": "sgd", "learning_rate": 0.1},
-    "seed": 0,
-}
+RECIPE = test_validation.RECIPE | {"label": "disease", "held_out": False}
 
 
 async def propose_job(net, rounds):
@@ -90,7 +84,7 @@ async def test_a_study_is_queried_only_under_its_approved_terms():
 
 async def test_a_study_that_only_the_ledger_calls_approved_gets_no_scores_of_a_job():
     async with study_cluster() as net:
-        job = await train(net)
+        job = await test_validation.train(net)
         await net.propose(kinds=("count",))
         for org in ("m2", "m3"):
             await net.approve(org)

@@ -34,12 +34,12 @@ TENSOR_VALUES_MIN: Final = 16
 class Scales:
     """The scales of one round."""
 
-    def __init__(self, sizes: Sequence[int], stored: bytes, weights: Sequence[int], exponent: int) -> None:
+    def __init__(self, sizes: Sequence[int], stored: bytes, weights: Sequence[int]) -> None:
         """`sizes` are the tensors', and `weights` those of all participants. Raises `RuleError` for invalid bytes."""
         if len(stored) != len(sizes) or any(max(divmod(byte, 16)) > LEVEL_MAX for byte in stored):
             raise RuleError(f"the model needs a scale from 0 to {LEVEL_MAX} for each of its {len(sizes)} tensors")
         self.levels, self._finest = [byte % 16 for byte in stored], [LEVEL_MAX - byte // 16 for byte in stored]
-        self.exponent, self.weight, self.mean_weight = exponent, sum(weights), sum(weights) / len(weights)
+        self.weight, self.mean_weight = sum(weights), sum(weights) / len(weights)
         most = RING_MAX - ERROR_MAX * len(weights)
         self._shift_max = max(((STEPS_MAX * sum(weights) - 1) // most).bit_length(), LEVEL_MAX)
         self._bounds = list(accumulate(sizes, initial=0))

@@ -47,7 +47,7 @@ class Contribution(ABC):
         """A new array with the values [start, stop), as far as there are any. Raises `RuleError`."""
 
     def finish(self) -> None:  # noqa: B027 optional
-        """Called once after the last block, before the update is stored. Raises `OSError`."""
+        """Called once after the last block, before the update is stored."""
 
 
 class Integers(Contribution):

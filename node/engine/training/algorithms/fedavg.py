@@ -234,9 +234,7 @@ class FedAvg(Algorithm):
         return quantizer, precision_notes(report, max_update)
 
     def _scales(self, state: State) -> Scales:
-        sizes, exponent = [size for _, size in self._tensors(state.preprocessing)], self.job.aggregation.fixed_exponent
-        assert exponent is not None, "a secure job has a max_update"
-        return Scales(sizes, state.scales, self.job.weights, exponent)
+        return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, self.job.weights)
 
     def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
         return modelfile.model_header(preprocessing, parameters, optimizer, scales)

@@ -26,7 +26,7 @@ WEIGHTS = (191, 148, 104, 67)
 
 
 def scales_at(level, weights=WEIGHTS):
-    return Scales([SIZE], bytes([level]), weights, EXPONENT)
+    return Scales([SIZE], bytes([level]), weights)
 
 
 def narrowed(new, weight, scales, seed, base=ZEROS, warn=len):
@@ -133,7 +133,7 @@ def test_a_member_warns_if_rounding_drowns_its_update(spread, weight, level, is_
 
 @pytest.mark.parametrize(("small", "is_drowned"), [(SIZE // 2, True), (SIZE // 32, False)])
 def test_a_tensor_with_large_changes_does_not_hide_a_drowned_one(small, is_drowned):
-    scales, lines = Scales([small, SIZE - small], bytes(2), WEIGHTS, EXPONENT), []
+    scales, lines = Scales([small, SIZE - small], bytes(2), WEIGHTS), []
     change = changes(1, 1)[0] * np.repeat([2e-5, 0.1], [small, SIZE - small])
 
     Packer(LAYOUT, narrowed(change, 104, scales, 0, warn=lines.extend), SEED, Masker("a", {})).finish()
@@ -282,7 +282,7 @@ def test_the_parity_of_a_sum_of_two_does_not_show_where_they_lie_on_the_grid():
 def test_a_recurring_spike_stops_wrapping():
     stored, wraps = b"\0", []
     for number in range(1, 49):
-        scales = Scales([SIZE], stored, WEIGHTS, EXPONENT)
+        scales = Scales([SIZE], stored, WEIGHTS)
         total = total_of(integers(changes(4, 1e-4 if number % 12 else 0.01), WEIGHTS, scales).sum(axis=0), 510)
         widened = Widened(total, scales)
         apply_sums(ZEROS, widened, EXPONENT, np.empty_like(ZEROS))
