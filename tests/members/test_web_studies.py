@@ -100,6 +100,7 @@ async def test_an_amendment_shows_its_changes_first_and_its_refusal_once():
 
         parts = (f"an amendment to study {first.hex()[:8]}", "7 queries (was: 99", "The rows of the data that you")
         assert page.index(parts[0]) < page.index(parts[1]) < page.index(parts[2])
+        assert page.index("Approve with the same data") < page.index("<summary>Approve with other data</summary>")
         assert "an amendment" not in (await owner.open(f"/studies/{first.hex()}"))[2]
         assert ("state", "m1 refused: No.") in term_rows(await member.studies.get(amendment))
 
