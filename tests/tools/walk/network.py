@@ -160,7 +160,9 @@ class NetworkStory:
         shell.say(f"\n{THIRD} and {FOURTH} are killed, and the ledger and the votes of {FOURTH} are deleted")
         self._hand_in(self._cluster, FIRST, wait_s=None)
         self._until(FIRST, lambda found: found["round"] >= 1, "a round without quorum")
-        shell.run(FIRST, "doctor", refused=True, prints=[f"reconnect at least 1 of: {THIRD}, {FOURTH}"])
+        shell.run(FIRST, "doctor", refused=True, prints=["no quorum: 2 of 4"])
+        # The table wraps the advice inside its column.
+        shell.run(FIRST, "doctor", "--json", refused=True, prints=[f"reconnect at least 1 of: {THIRD}, {FOURTH}"])
         self._launch(THIRD)
         self._launch(FOURTH)
         self._until(FOURTH, lambda found: bool(found["silent_until"]), "it to know how long it is silent")
