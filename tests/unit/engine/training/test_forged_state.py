@@ -9,6 +9,8 @@ import pytest
 from node.base.codec import decode, encode
 from node.base.crypto import exchange_public_key
 from node.base.ports import Writes
+from node.core.averaging import LedgerView
+from node.core.averaging.round_plan import RoundPlan
 from node.engine.training.secure.keys import TERMS_CHANGED
 from node.engine.training.sums_log import delete_sums_logs
 from node.ledger.contracts.training import TRAINING, JobState, Leave, Phase, TrainingRound
@@ -183,6 +185,15 @@ async def test_a_chained_job_has_no_sum_outside_the_log(tmp_path):
         await adopt(world, state | {key: encode(record)})
 
         assert (world.job.reason, contributions(world, "m0")) == ("m0 left: received-corrupt-data", 10)
+
+
+@pytest.mark.parametrize("phase", [Phase.CLOSING, Phase.CLOSED])
+async def test_a_chained_job_fetches_no_sum_for_a_forged_closing_phase(tmp_path, phase):
+    async with chained(tmp_path, 3) as world:
+        await reaching(world, 10)
+        view = LedgerView(world.job, replace(world.record(1), phase=phase))
+
+        assert RoundPlan("m0").required(view) == ([], [])
 
 
 @pytest.mark.parametrize(("sums", "is_restored"), [(35, False), (10, True)])
