@@ -30,6 +30,10 @@ CLASSES_MAX: Final = 100
 QUANTILES: Final = 10
 _SINKHORN_STEPS: Final = 1_000
 _KEY_BYTES_MAX: Final = 64
+_LETTERS: Final = str.maketrans(
+    {"æ": "ae", "œ": "oe", "ø": "o", "ł": "l", "đ": "d", "ð": "d", "þ": "th", "\u0131": "i"}
+)
+"""Latin letters that Unicode does not decompose into an ASCII letter and an accent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +107,7 @@ def _numbered(count: int) -> list[str]:
 def _as_names(texts: Sequence[str]) -> list[str] | None:
     """The texts as organisations' names, if those are valid and distinct."""
     plain = (re.sub("[\u0300-\u036f]", "", unicodedata.normalize("NFKD", text.casefold())) for text in texts)
-    names = [re.sub("[^a-z0-9_-]+", "-", text).strip("-_") for text in plain]
+    names = [re.sub("[^a-z0-9_-]+", "-", text.translate(_LETTERS)).strip("-_") for text in plain]
     return names if all(map(is_org_id, names)) and len(set(names)) == len(names) else None
 
 

@@ -1,9 +1,11 @@
 """Dividing a table among sites."""
 
+from pathlib import Path
+
 import numpy as np
 import pytest
 
-from node.simulation.partition import assign_sites
+from node.simulation.partition import assign_sites, site_names
 
 CLASSES = np.repeat(np.arange(5), [1000, 500, 300, 199, 1])
 
@@ -36,3 +38,9 @@ def test_a_lower_concentration_is_more_unequal():
 def test_the_seed_determines_the_division():
     assert (assign_sites(CLASSES, 4, 0.5, 1) == assign_sites(CLASSES, 4, 0.5, 1)).all()
     assert (assign_sites(CLASSES, 4, 0.5, 1) != assign_sites(CLASSES, 4, 0.5, 2)).any()
+
+
+def test_sites_are_named_in_ascii_letters():
+    files = [("", Path(f"{city}.csv")) for city in ("Tromsø", "Łódź", "São Paulo", "Gießen")]
+
+    assert site_names(files) == ["tromso", "lodz", "sao-paulo", "giessen"]
