@@ -32,7 +32,7 @@ from node.operator.shapes import (
     Standing,
     Status,
 )
-from node.operator.study_shapes import QuerySummary, Study, StudyReview, StudySite, StudySummary
+from node.operator.study_shapes import QuerySummary, Study, StudyComparison, StudyReview, StudySite, StudySummary
 
 __all__ = [
     "Account",
@@ -70,6 +70,7 @@ __all__ = [
     "Standing",
     "Status",
     "Study",
+    "StudyComparison",
     "StudyReview",
     "StudySite",
     "StudySummary",

@@ -26,6 +26,7 @@ from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import ABOUT_SINCE, About, texts_of
 from node.operator import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
+from node.operator.actor import caller
 
 if TYPE_CHECKING:
     from node.authoring.files.studyfile import StudyFile
@@ -357,7 +358,8 @@ class Studies:
             version = await self.get(version["amends"])
             if version["state"] == "active" and self._session.settings.org in version["owners"]:
                 id_ = version["id"][:8]
-                note = f"The earlier version {id_} is still active. To end it too, run: lepton study withdraw {id_}"
+                how = f"run: lepton study withdraw {id_}" if caller().via == "command" else "withdraw from it."
+                note = f"The earlier version {id_} is still active. To end it too, {how}"
                 return replace(outcome, notes=(*outcome.notes, note))
         return outcome
 

@@ -376,8 +376,9 @@ def show(
         print_json(details)
         return
     _print_plan(details)
-    if details["compared_with"] is not None and details["state"] == "proposed":
-        print_table(f"changes to study {details['compared_with'][:8]}", ["", ""], details["changes"] or [("none", "")])
+    for one in details["comparisons"] if details["state"] == "proposed" else ():
+        title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
+        print_table(title, ["", ""], one["changes"] or [("none", "")])
     if details["queries"]:
         print_table(
             "queries",

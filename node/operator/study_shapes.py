@@ -103,6 +103,16 @@ class QuerySummary(TypedDict):
     """Whether that was given back, because the query ended before it started."""
 
 
+class StudyComparison(TypedDict):
+    """What an amendment changes in one earlier version."""
+
+    study: str
+    ended: bool
+    """Whether this member refused that version or withdrew from it."""
+    changes: list[list[str]]
+    """Each change as a label and a text."""
+
+
 class Study(StudySummary):
     """A study with its plan, and its newest queries first."""
 
@@ -113,10 +123,8 @@ class Study(StudySummary):
     """What this member's operator should know: the notes of its approval, and what stops queries here."""
     allow_without: list[str]
     """The members that let the other owners query their tables without them."""
-    compared_with: str | None
-    """The version that an amendment's `changes` refer to: at a data owner, the last one that it approved."""
-    changes: list[list[str]]
-    """Each change as a label and a text."""
+    comparisons: list[StudyComparison]
+    """An amendment's changes. At a data owner, the last are to the newest version that it approved and kept."""
 
 
 class StudyReview(TypedDict):

@@ -98,7 +98,7 @@ def needs(
         if one.get("paused")
         else Need(
             STUDY_AMENDED if one.get("amends") else STUDY_PROPOSED,
-            {"by": one["proposer"], "study": one["name"]},
+            {"by": one["proposer"], "study": f"{one['name']} ({one['id'][:8]})" if one.get("amends") else one["name"]},
             f"/studies/{one['id']}",
         )
         for one in studies

@@ -53,7 +53,7 @@ async def test_a_studys_texts_are_confirmed_shown_and_follow_amendments(tmp_path
         assert verify_result(tmp_path / "count.html", genesis=member.folder.genesis)
         assert (await m1.studies.get(kept))["about"] == ABOUT
         assert [question.rows for question in questions] == [(("ethics reference", "EC-2"),)]
-        assert ["ethics reference", "EC-2 (was: EC-1)"] in changed["changes"]
+        assert ["ethics reference", "EC-2 (was: EC-1)"] in changed["comparisons"][0]["changes"]
         await m1.network.publish_contact("")
         assert (await m1.network.members())["members"][0]["contact"] == ""
         await m1.close()

@@ -36,8 +36,9 @@ async def test_changes_refer_to_the_last_approved_version():
             details = await owner.studies.get(study)
             await owner.studies.approve(study)
 
-        assert details["compared_with"] == first.hex()
-        assert ["quota", "7 queries (was: 99 queries)"] in details["changes"]
+        (compared,) = details["comparisons"]
+        assert compared["study"] == first.hex()
+        assert ["quota", "7 queries (was: 99 queries)"] in compared["changes"]
         assert f"changes since study {first.hex()[:8]}: cuts of age: adds '50.5'" in questions[0].notes
         assert "adds '50.5'" in page
 
@@ -51,9 +52,29 @@ async def test_changes_include_those_to_a_version_from_which_the_owner_withdrew(
 
         details, notes = net.read("m1", "study", study=study.hex()), (await review(net))["notes"]
 
-    change = f"5 (was: 20), compared with study {stricter.hex()[:8]}"
-    assert (details["compared_with"], details["changes"][-1]) == (first.hex(), ["k", change])
-    assert f"changes since study {first.hex()[:8]}: k: {change}" in notes
+    ended, kept = details["comparisons"]
+    assert (ended["study"], ended["ended"], ended["changes"][-1]) == (stricter.hex(), True, ["k", "5 (was: 20)"])
+    assert (kept["study"], kept["ended"], "k" in dict(kept["changes"])) == (first.hex(), False, False)
+    assert f"changes since study {stricter.hex()[:8]}, which you ended: k: 5 (was: 20)" in notes
+
+
+async def test_the_amended_version_is_compared_even_if_the_owner_ended_a_later_one():
+    async with study_cluster(2) as net:
+        first = await net.start()
+        amended = await net.start({"k": 20}, amends=first)
+        pending = await net.propose({"k": 30}, amends=amended)
+        await net.approve("m1")
+        await net.submit("m1", studies.CONTRACT, "withdraw", studies.Withdraw(amended, ""))
+        await net.cluster.until(lambda: net.read("m1", "study", study=pending.hex())["state"] == "withdrawn")
+        study = await net.propose({"k": 20}, amends=amended)
+
+        compared = net.read("m1", "study", study=study.hex())["comparisons"]
+
+    assert [(one["study"], dict(one["changes"]).get("k")) for one in compared] == [
+        (pending.hex(), "20 (was: 30)"),
+        (amended.hex(), None),
+        (first.hex(), "20 (was: 5)"),
+    ]
 
 
 async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():

@@ -96,13 +96,25 @@ async def test_an_amendment_shows_its_changes_first_and_its_refusal_once():
         amendment = (await net.propose(amends=first, quota=7)).hex()
 
         page = (await owner.open(f"/studies/{amendment}"))[2]
-        await member.studies.refuse(amendment, "No.")
+        refused = (await owner.open("/do/studies.refuse", {"study": amendment, "why": "No."}))[2]
 
         parts = (f"an amendment to study {first.hex()[:8]}", "7 queries (was: 99", "The rows of the data that you")
         assert page.index(parts[0]) < page.index(parts[1]) < page.index(parts[2])
         assert page.index("Approve with the same data") < page.index("<summary>Approve with other data</summary>")
+        assert ("ends only this amendment" in page, "This ends the study" in page) == (True, False)
+        assert f"{first.hex()[:8]} is still active. To end it too, withdraw from it." in refused
         assert "an amendment" not in (await owner.open(f"/studies/{first.hex()}"))[2]
         assert ("state", "m1 refused: No.") in term_rows(await member.studies.get(amendment))
+
+
+async def test_the_form_says_that_withdrawing_from_another_members_amendment_ends_the_study():
+    async with study_cluster(2) as net, dashboard(net.cluster) as (_, _, owner):
+        await net.propose(amends=await net.start())
+        await net.approve("m1")
+
+        page = (await owner.open(f"/studies/{net.id.hex()}"))[2]
+
+    assert ("ends only this amendment" in page, "This ends the study" in page) == (False, True)
 
 
 async def test_studies_and_queries_are_refused_and_withdrawn():

@@ -40,7 +40,7 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
         ("cohort", dict(cohort_rows(old)), dict(cohort_rows(new))),
     ):
         rows += [
-            (f"{what} {name}", f"{text} (was: {before[name]})" if name in before else text)
+            (f"{what} {name}", f"{text} (was: {before[name]})" if name in before else f"{text} (new)")
             for name, text in after.items()
             if before.get(name) != text
         ]

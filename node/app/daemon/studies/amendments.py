@@ -17,6 +17,7 @@ from node.ledger.contracts import studies
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
+from node.operator.study_shapes import StudyComparison
 
 _CODES = ("missing", "real")
 _DROPS = ("drop_incomplete", "drop_undeclared")
@@ -64,8 +65,27 @@ def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyVie
     return next((other for other in later if other.origin == study.origin and other.approval_of(org)), None)
 
 
-def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
-    """What to compare an amendment with: for an owner, the last of its `accepted_versions`, or else the first."""
+def comparisons(state: StateReader, org: OrgId, study: StudyView) -> list[StudyComparison]:
+    """An amendment's changes to its `_baseline`, after those to the later versions that the member may have in mind.
+
+    These are the last one that it approved and the amended one, if it has ended them.
+    """
+    if (baseline := _baseline(state, org, study)) is None:
+        return []
+    ended = takewhile(lambda version: version.id != baseline.id, approved_versions(state, org, study))
+    versions = [version for place, version in enumerate(ended) if place == 0 or version.id == study.terms.amends]
+    return [
+        {
+            "study": version.id.hex(),
+            "ended": version.ended_by == org,
+            "changes": [list(row) for row in _differences(version, study)],
+        }
+        for version in (*versions, baseline)
+    ]
+
+
+def _baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
+    """For an owner, the last of its `accepted_versions`, or else the first version. For others, the amended one."""
     if study.terms.amends is None:
         return None
     if approved := accepted_versions(state, org, study):
@@ -73,13 +93,6 @@ def baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | No
     return studies.study(
         view(state, studies.CONTRACT), study.origin if org in study.terms.owners else study.terms.amends
     )
-
-
-def study_changes(state: StateReader, org: OrgId, earlier: StudyView, study: StudyView) -> list[tuple[str, str]]:
-    """What differs from the `baseline`, as labels and values, and from a later version that the member has ended."""
-    rows, last = _differences(earlier, study), [*approved_versions(state, org, study), earlier][0]
-    further = (row for row in _differences(last, study) if row not in rows)
-    return [*rows, *((label, f"{text}, compared with study {last.id.hex()[:8]}") for label, text in further)]
 
 
 def _differences(old: StudyView, new: StudyView) -> list[tuple[str, str]]:

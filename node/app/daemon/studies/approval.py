@@ -19,15 +19,14 @@ from node.app.daemon.studies.amendments import (
     accepted_versions,
     approved_versions,
     as_options,
-    baseline,
     carried_choices,
     carries_acceptance,
+    comparisons,
     later_approval,
     lost_drops,
     merged,
     spellings,
     standing_versions,
-    study_changes,
     unrecorded_versions,
     why_omissions_unclear,
 )
@@ -212,7 +211,8 @@ class StudyApprovals:
         elif last is None:
             raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
         elif accepted and accepted[0].id != versions[0].id and await self._sha256(accepted[0]) != last.sha256:
-            raise OperatorRefusal(f"you ended study {versions[0].id.hex()[:8]}, which had other data; {_CHOOSE_AGAIN}")
+            ended, kept = versions[0].id.hex()[:8], accepted[0].id.hex()[:8]
+            raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; {_CHOOSE_AGAIN}")
         elif lost:
             raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
         else:
@@ -421,11 +421,11 @@ class StudyApprovals:
         return await self._rows.choose(study.id, chosen.selection)
 
     def _change_notes(self, study: StudyView) -> list[str]:
-        if (earlier := baseline(self._state, self._org, study)) is None:
-            return []
-        changes = study_changes(self._state, self._org, earlier, study)
-        lines = [f"{label}: {text}" for label, text in changes] or ["none"]
-        return [f"changes since study {earlier.id.hex()[:8]}: {line}" for line in lines]
+        return [
+            f"changes since study {one['study'][:8]}{', which you ended' if one['ended'] else ''}: {line}"
+            for one in comparisons(self._state, self._org, study)
+            for line in [": ".join(change) for change in one["changes"]] or ["none"]
+        ]
 
     async def _comparison_notes(self, study: StudyView, sha256: Digest, history: History) -> list[str]:
         """What an analyst could learn by comparing this study's results with earlier ones."""

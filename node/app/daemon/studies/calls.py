@@ -10,7 +10,7 @@ from node.app.daemon.decisions.calls import titled
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import resolve_id
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
-from node.app.daemon.studies.amendments import baseline, study_changes
+from node.app.daemon.studies.amendments import comparisons
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import UNSCORED, StudyData
@@ -131,16 +131,13 @@ class StudyCalls:
         """A study with its `count` newest queries."""
         found = self._study(study)
         queries = studies.queries(view(state, studies.CONTRACT), found.id, count)
-        earlier = baseline(state, self.org, found)
-        changes = [] if earlier is None else study_changes(state, self.org, earlier, found)
         return {
             **self._summary(found),
             "plan": plan_fields(found),
             "queries": [query_summary(state, found, query, self.org) for query in queries],
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
-            "compared_with": None if earlier is None else earlier.id.hex(),
-            "changes": [list(row) for row in changes],
+            "comparisons": comparisons(state, self.org, found),
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
