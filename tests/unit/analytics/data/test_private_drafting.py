@@ -87,7 +87,7 @@ def test_an_amendment_declares_a_column_and_its_range_together(plan):
     assert dict(changes(plan, amended)) == {
         "epsilon": "6.0 (was: 4.0)",
         "column stage": "numeric; range 0 to 4 (was: levels 0, 1, 2)",
-        "column years": "derived as days / 365; numeric; range 0 to 5",
+        "column years": "derived as days / 365; numeric; range 0 to 5 (new)",
     }
 
 
