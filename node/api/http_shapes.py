@@ -28,7 +28,7 @@ FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
     shapes.Peer: "org connected height",
     shapes.StudySummary: _STUDY_SUMMARY,
-    shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons",
+    shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted",
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
     "digest decision cost refunded",
     shapes.JobSummary: _JOB_SUMMARY,

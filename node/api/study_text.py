@@ -118,7 +118,7 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
         return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]
     lines += EXACT_RISKS if _is_exact(study) else RISKS
     if len(study["owners"]) >= _HIDDEN_SITES_MIN:
-        lines.append("Masks hide your own sums, unless a query uses `site` or the other owners lack rows for it.")
+        lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
     if len(study["owners"]) > 1 and _is_exact(study):
         lines.append(WITHOUT_EXACT)
     elif len(study["owners"]) > 1:

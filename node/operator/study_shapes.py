@@ -125,6 +125,8 @@ class Study(StudySummary):
     """The members that let the other owners query their tables without them."""
     comparisons: list[StudyComparison]
     """An amendment's changes. At a data owner, the last are to the newest version that it approved and kept."""
+    omitted: list[str]
+    """For an amendment that awaits this member, the columns that stay omitted because it omitted them before."""
 
 
 class StudyReview(TypedDict):

@@ -96,6 +96,39 @@ async def test_an_omitted_column_stays_omitted_until_the_owner_includes_it():
         assert (is_change[-1], is_change) == (True, sorted(is_change))
 
 
+async def test_changing_an_omission_after_a_query_is_warned_about():
+    warning = "WARNING: you change whether you omit {!r}, after the study has had queries"
+
+    async def notes(**choices):
+        return " ".join((await review(net, choices=choices))["notes"])
+
+    async with study_cluster(1) as net:
+        first = await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.propose(amends=first)
+        assert "you change whether" not in await notes(omit=["age"])
+        await net.run(study=first)
+
+        kept = await notes()
+        assert ("lacks your rows, so comparing it" in kept, "you change whether" in kept) == (True, False)
+        assert warning.format("age") in await notes(omit=["age"])
+        assert warning.format("score") in await notes(include=["score"])
+
+
+async def test_an_amendments_page_names_the_columns_that_stay_omitted():
+    async with study_cluster(1) as net, dashboard(net.cluster) as (_, _, browser):
+        await net.propose()
+        await net.approve("m1", choices={"omit": ["score"]})
+        await net.propose(amends=net.id)
+
+        page = (await browser.open(f"/studies/{net.id.hex()}"))[2]
+
+    used = page.partition("in these columns only:")[2].partition("</p>")[0]
+    assert ("age" in used, "score" in used) == (True, False)
+    assert "they stay left out: score." in page
+    assert ('name="include[]" value="score"' in page, 'name="omit[]" value="score"' in page) == (True, False)
+
+
 async def test_an_omitted_column_cannot_return_under_a_new_name_in_a_new_table():
     async with study_cluster(1, analyst=False) as net:
         await net.propose()

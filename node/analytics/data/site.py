@@ -261,7 +261,7 @@ def _remedies(
 def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitted: Collection[str]) -> list[str]:
     notes, rows = [], int(table.kept.sum())
     if omitted:
-        notes.append(f"you leave out {listed(omitted)}, so models with it use no rows of this site")
+        notes.append(f"you leave out {listed(omitted)}, which queries see as missing in all rows of this site")
     if empty := [name for name in missing if name not in omitted and missing[name].bit_count() == rows]:
         notes.append(f"every value of {listed(empty)} is missing, so models with it use no rows of this site")
     isolating = []

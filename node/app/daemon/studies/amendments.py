@@ -7,6 +7,7 @@ from typing import Any
 
 from node.analytics.data.choices import Choices, option
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
 from node.authoring.files.plan_changes import changes
 from node.base.ports import StateReader
@@ -121,6 +122,33 @@ def carried_choices(earlier: Sequence[tuple[Plan, Choices]], plan: Plan) -> Choi
                         fields[field].append(column)
                 break
     return Choices.model_validate(fields | {"trim_cohorts": earlier[0][1].trim_cohorts if earlier else None})
+
+
+def carried_omissions(state: StateReader, org: OrgId, study: StudyView, records: Records) -> tuple[str, ...]:
+    """The columns that an approval of an amendment omits by default. Raises `AnalyticsError` for an invalid plan.
+
+    An approval that was taken back can add to them, but its --include no longer counts.
+    """
+    omitted: list[str] = []
+    for versions in (standing_versions, approved_versions, accepted_versions):
+        history = [records[version.id] for version in versions(state, org, study) if version.id in records]
+        omitted += carried_choices(history, plan_of(study)).omit
+    return tuple(dict.fromkeys(omitted))
+
+
+def omission_notes(versions: Sequence[StudyView], records: Records, plan: Plan, omit: Collection[str]) -> list[str]:
+    """What omitting columns, or changing that choice after the queries of earlier versions, can reveal."""
+    changed: dict[str, None] = {}
+    for old, choices in (records[version.id] for version in versions if version.asked and version.id in records):
+        before = spellings(choices.omit, plan.columns)
+        changed |= {name: None for name in spellings(old.columns, plan.columns) if (name in before) != (name in omit)}
+    risk = "your own sums despite the masks, even counts below k"
+    notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
+    warning = (
+        f"WARNING: you change whether you omit {listed(list(changed))}, after the study has had queries. Repeating "
+        f"one of them reveals {risk}. Withdrawing from the study doesn't"
+    )
+    return [warning] if changed else notes if omit else []
 
 
 def carries_acceptance(standing: Sequence[StudyView], accepted: Sequence[StudyView], records: Records) -> bool:

@@ -20,11 +20,13 @@ from node.app.daemon.studies.amendments import (
     approved_versions,
     as_options,
     carried_choices,
+    carried_omissions,
     carries_acceptance,
     comparisons,
     later_approval,
     lost_drops,
     merged,
+    omission_notes,
     spellings,
     standing_versions,
     unrecorded_versions,
@@ -192,15 +194,13 @@ class StudyApprovals:
         accepted = accepted_versions(self._state, self._org, study)
         acceptance = Choices(accept_exact=carries_acceptance(versions, accepted, records))
         carried = merged(carried_choices(earlier, plan), acceptance)
-        # An approval that was taken back can add to the omitted columns, but its --include no longer counts.
-        histories = [[records[one.id] for one in each if one.id in records] for each in (approved, accepted)]
-        for history in histories:
-            carried = merged(carried, Choices(omit=carried_choices(history, plan).omit))
+        carried = merged(carried, Choices(omit=carried_omissions(self._state, self._org, study, records)))
         hints = () if last is None else last.read_as
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = lost_drops(earlier[0][1], plan) if earlier else []
         if options.data or options.data_set:
-            for history in histories:
+            for each in (approved, accepted):
+                history = [records[version.id] for version in each if version.id in records]
                 if why := why_omissions_unclear(history, plan, (*carried.omit, *added.omit, *include)):
                     raise OperatorRefusal(why)
             # The other options describe the earlier table, and may not fit another.
@@ -239,9 +239,19 @@ class StudyApprovals:
             "added there, such as --omit, no longer apply"
             for version in unrecorded_versions(approved, records, plan)
         ]
+        if plan.disclosure == "guarded":
+            notes += omission_notes(approved, records, plan, omit)
         if not (options.data or options.data_set):
             notes.append(f"reusing {chosen.name}, with which you approved study {versions[0].id.hex()[:8]}")
         return replace(chosen, choices=choices, notes=tuple(notes))
+
+    def omitted(self, study: StudyView) -> list[str]:
+        """The columns that an amendment which awaits this member would omit, as it did before. Blocking."""
+        if study.state is StudyState.PROPOSED and study.approval_of(self._org) is None:
+            with suppress(AnalyticsError, OSError):
+                records = self._choices_of(approved_versions(self._state, self._org, study))
+                return list(carried_omissions(self._state, self._org, study, records))
+        return []
 
     async def _sha256(self, version: StudyView) -> Digest | None:
         """That of the table of an earlier approval; None if the record is lost."""

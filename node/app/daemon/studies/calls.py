@@ -138,6 +138,7 @@ class StudyCalls:
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
             "comparisons": comparisons(state, self.org, found),
+            "omitted": self.approvals.omitted(found),
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
