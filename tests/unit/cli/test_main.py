@@ -9,6 +9,8 @@ import sys
 from pathlib import Path
 
 import pytest
+import typer
+from packaging.version import Version
 from typer.main import get_command
 from typer.testing import CliRunner
 
@@ -17,6 +19,10 @@ from node.edge.storage import StoreError
 
 pytestmark = pytest.mark.slow
 NAMES = get_command(lepton).list_commands(None)
+needs_current_typer = pytest.mark.skipif(
+    Version(typer.__version__) < Version("0.29"),
+    reason="relies on the help text, error text or internals of Typer 0.29",
+)
 
 
 def test_the_help_lists_every_command_with_its_words():
@@ -80,6 +86,7 @@ def test_a_height_that_no_ledger_holds_is_refused_with_the_range(command):
     assert str((1 << 63) - 1) in done.output
 
 
+@needs_current_typer
 def test_every_whole_number_that_a_command_takes_has_a_range():
     unbounded = [
         f"{name} {parameter.name}"
@@ -91,6 +98,7 @@ def test_every_whole_number_that_a_command_takes_has_a_range():
     assert unbounded == []
 
 
+@needs_current_typer
 def test_no_help_shows_a_flag_with_a_value_or_a_64_bit_limit():
     for name, _ in commands("lepton", get_command(lepton)):
         # Wide enough that nothing is wrapped.
@@ -185,6 +193,7 @@ def test_with_json_an_error_that_nobody_reads_any_more_leaves_no_trace(tmp_path,
     assert "BrokenPipe" not in done.stderr
 
 
+@needs_current_typer
 def test_with_json_a_mistyped_command_is_answered_with_a_document_as_well():
     command = [sys.executable, "-P", "-m", "node.cli", "chain", "block", "abc", "--json"]
 
