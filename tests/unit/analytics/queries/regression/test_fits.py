@@ -144,22 +144,45 @@ def test_overshoot_on_a_skewed_column_is_not_a_veto():
     assert estimates(fit) == pytest.approx(estimates(Study(columns).fit("y ~ x", family="poisson", rules=False)))
 
 
+SEPARATED = {
+    "armc": ("ill ~ age + arm", {"family": "binomial"}, {"ill": ROWS["ill"] * (ROWS["arm"] != "c")}),
+    "dose": ("ill ~ age + dose", {"family": "binomial"}, {"ill": (ROWS["dose"] > 8).astype(int)}),
+    "sexM": ("visits ~ age + sex", {"family": "poisson"}, {"visits": ROWS["visits"] * (ROWS["sex"] == "M")}),
+    "smoker": ("Surv(stop, dead) ~ age + smoker", {}, {"dead": ROWS["dead"] * ROWS["smoker"]}),
+}
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", [True, pytest.param(False, marks=pytest.mark.long)])
-@pytest.mark.parametrize(
-    ("formula", "options", "changes", "name"),
-    [
-        ("ill ~ age + arm", {"family": "binomial"}, {"ill": ROWS["ill"] * (ROWS["arm"] != "c")}, "armc"),
-        ("ill ~ age + dose", {"family": "binomial"}, {"ill": (ROWS["dose"] > 8).astype(int)}, "dose"),
-        ("visits ~ age + sex", {"family": "poisson"}, {"visits": ROWS["visits"] * (ROWS["sex"] == "M")}, "sexM"),
-        ("Surv(stop, dead) ~ age + smoker", {}, {"dead": ROWS["dead"] * ROWS["smoker"]}, "smoker"),
-    ],
-)
-def test_separation_names_the_term(formula, options, changes, name, rules):
-    report = Study(ROWS | changes).report(formula, rules=rules, **options)
+@pytest.mark.parametrize("name", SEPARATED)
+def test_separation_names_the_term(name):
+    formula, options, changes = SEPARATED[name]
+
+    report = Study(ROWS | changes).report(formula, **options)
 
     assert (report.json["converged"], report.json["diverging"]) == (False, [name])
     assert set(estimates(report.json).values()) == {None}
+    assert name in report.warnings[0]
+    assert all(render(report, suffix) for suffix in ("html", "svg", "csv", "xlsx", "json"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        # From R's glm, and coxph with strata(site).
+        ("armc", {"(Intercept)": -2.439443391, "age": 0.036693832, "armb": 0.432312723, "armc": None}),
+        ("dose", {"(Intercept)": None, "age": None, "dose": None}),
+        ("sexM", {"(Intercept)": None, "age": 0.040336997, "sexM": None}),
+        ("smoker", {"age": 0.027315628, "smoker": None}),
+    ],
+)
+def test_without_rules_separation_keeps_the_finite_estimates(name, expected):
+    formula, options, changes = SEPARATED[name]
+
+    report = Study(ROWS | changes).report(formula, rules=False, **options)
+
+    assert estimates(report.json) == {term: each and pytest.approx(each, rel=1e-6) for term, each in expected.items()}
+    assert report.json["diverging"] == [term for term, estimate in expected.items() if estimate is None]
     assert name in report.warnings[0]
     assert all(render(report, suffix) for suffix in ("html", "svg", "csv", "xlsx", "json"))
 
