@@ -138,14 +138,14 @@ def carried_omissions(state: StateReader, org: OrgId, study: StudyView, records:
 
 def omission_notes(versions: Sequence[StudyView], records: Records, plan: Plan, omit: Collection[str]) -> list[str]:
     """What omitting columns, or changing that choice after the queries of earlier versions, can reveal."""
-    changed: dict[str, None] = {}
+    changed: set[str] = set()
     for old, choices in (records[version.id] for version in versions if version.asked and version.id in records):
-        before = spellings(choices.omit, plan.columns)
-        changed |= {name: None for name in spellings(old.columns, plan.columns) if (name in before) != (name in omit)}
+        switched = {*spellings(choices.omit, plan.columns)} ^ {*omit}
+        changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
     notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
     warning = (
-        f"WARNING: you change whether you omit {listed(list(changed))}, after the study has had queries. Repeating "
+        f"WARNING: you change whether you omit {listed(sorted(changed))}, after the study has had queries. Repeating "
         f"one of them reveals {risk}. Withdrawing from the study doesn't"
     )
     return [warning] if changed else notes if omit else []
