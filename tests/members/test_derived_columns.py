@@ -35,7 +35,7 @@ async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiabl
         await asyncio.to_thread(fit.save, tmp_path / "fit.html")
 
         assert "needs an exact study" in refused["reason"]
-        assert "Amended column old: derived as age >= 50; levels FALSE, TRUE" in outcome.notes
+        assert "Amended column old: derived as age >= 50; levels FALSE, TRUE (new)" in outcome.notes
         assert (fit.json["rows"], fit.json["terms"][2]["name"]) == (70, "ns(age, knots = 55)2")
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
 
