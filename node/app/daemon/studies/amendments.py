@@ -146,7 +146,7 @@ def omission_notes(versions: Sequence[StudyView], records: Records, plan: Plan, 
     notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
     warning = (
         f"WARNING: you change whether you omit {listed(sorted(changed))}, after the study has had queries. Repeating "
-        f"one of them reveals {risk}. Withdrawing from the study doesn't"
+        f"one of them can reveal {risk}. To avoid that, keep your earlier choice, or withdraw"
     )
     return [warning] if changed else notes if omit else []
 
