@@ -271,6 +271,23 @@ async def test_an_owner_approves_versions_only_in_the_order_of_their_proposals()
             await net.approve("m1", "")
 
 
+async def test_an_amendment_stops_waiting_once_an_awaited_owner_has_approved_a_later_one():
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m2"]) as other:
+        first = await net.start()
+        earlier, later = await net.propose(amends=first), await net.propose(amends=first, quota=500)
+
+        async def waiting():
+            return [study["id"] for study in (await other.studies.waiting())[0]]
+
+        assert await waiting() == [later.hex(), earlier.hex()]
+
+        await net.approve("m1", "")
+
+        await net.cluster.until(lambda: "m1" in net.read("m2", "study", study=later.hex())["sites"])
+        assert await waiting() == [later.hex()]
+        assert (await other.studies.get())["id"] == later.hex()
+
+
 async def test_approval_warns_that_a_lost_record_had_options():
     async with study_cluster(1, analyst=False) as net:
         first = await net.propose()

@@ -1,6 +1,7 @@
 """Finds a member's current studies, and what waits for its approval."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from typing import get_args
 
 from node.analytics.spec.kinds import Kind
@@ -11,21 +12,42 @@ OPEN = ("proposed", "active", "expired")
 
 
 def latest_versions(studies: Sequence[StudySummary], org: str) -> list[StudySummary]:
-    """This member's open studies, or else its ended ones, without those that another of them amends."""
+    """This member's open studies, or else its ended ones, without those that another of them amends.
+
+    `studies` is newest first. An amendment that can no longer take effect doesn't hide the version that it amends.
+    """
+    by_id, overtaken = {study["id"]: study for study in studies}, _overtaken(studies)
     own = [
         study
         for study in studies
         if org in (study["proposer"], *study["owners"], *study["analysts"]) and study["superseded_by"] is None
     ]
-    candidates = [study for study in own if study["state"] in OPEN] or own
-    parents = {study["id"]: study["amends"] for study in studies}
-    amended = set()
-    for study in candidates:
-        parent = study["amends"]
-        while parent is not None:
-            amended.add(parent)
-            parent = parents.get(parent)
+    candidates = [study for study in own if study["state"] in OPEN and study["id"] not in overtaken]
+    if not candidates:
+        effective = {study["id"] for study in own if set(study["owners"]) <= set(study["sites"])}
+        candidates = [study for study in own if study["id"] in effective or not effective & {*_ancestors(study, by_id)}]
+    amended = {parent for study in candidates for parent in _ancestors(study, by_id)}
     return [study for study in candidates if study["id"] not in amended]
+
+
+def _overtaken(studies: Sequence[StudySummary]) -> set[str]:
+    """The versions that wait for an owner who has approved a later one, and whose daemon therefore rejects them."""
+    by_id = {study["id"]: study for study in studies}
+    approvers: defaultdict[str, set[str]] = defaultdict(set)
+    overtaken = set()
+    for study in studies:
+        later = approvers[[study["id"], *_ancestors(study, by_id)][-1]]
+        if later.intersection(study["awaited"]):
+            overtaken.add(study["id"])
+        later.update(study["sites"])
+    return overtaken
+
+
+def _ancestors(study: StudySummary, by_id: Mapping[str, StudySummary]) -> Iterator[str]:
+    parent = study["amends"]
+    while parent is not None:
+        yield parent
+        parent = by_id[parent]["amends"] if parent in by_id else None
 
 
 async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[StudySummary], list[QuerySummary]]:
@@ -35,8 +57,9 @@ async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[Stud
     # The dashboard calls this every second, and a study that permits every kind has no query that waits.
     limited = [study for study in own if not set(get_args(Kind)) <= set(study["kinds"])]
     active = [await client.query(topics.STUDY, study=study["id"]) for study in limited if study["state"] == "active"]
+    overtaken = _overtaken(listed)
     return (
-        [study for study in latest_versions(listed, org) if org in study["awaited"]]
+        [study for study in latest_versions(listed, org) if org in study["awaited"] and study["id"] not in overtaken]
         + [study for study in own if study.get("paused")],
         [query for study in active for query in study["queries"] if query["decision"]],
     )

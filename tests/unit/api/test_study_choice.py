@@ -8,6 +8,7 @@ from node.api.study_text import query_text
 def study(id_, state="active", **fields):
     defaults = {"name": "trial", "proposer": "lab", "owners": ["east"], "analysts": ["lab"], "awaited": ["east"]}
     defaults |= {"used": 0, "quota": 5, "reason": "east withdrew", "amends": None, "superseded_by": None}
+    defaults |= {"sites": {}}
     return {"id": id_, "state": state, **defaults, **fields}
 
 
@@ -31,6 +32,8 @@ def test_queries_use_the_active_study_and_amendments_build_on_the_newest_open_on
         ([study("a"), study("b")], r"choose one with --study: a \(trial\), b"),
         ([study("a", "expired")], "has expired; to continue, run: lepton study amend a"),
         ([study("a", "withdrawn")], r"has ended \(east withdrew\)"),
+        ([study("b", "refused", amends="a"), study("a", "refused")], "study amend b"),
+        ([study("b", "refused", amends="a"), study("a", "withdrawn", sites={"east": {}})], "study amend a"),
         ([study("a", analysts=["east"])], "lab is not an analyst"),
     ],
 )
