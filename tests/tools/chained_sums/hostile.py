@@ -8,7 +8,8 @@ from node.base.types import OrgId
 from node.core.averaging.chained import Advance, CheckpointWanted, Effect, Send
 from node.core.averaging.chained.messages import Body, Confirmation, Hello, Message, Part, Total, Wire, hash_of
 from tests.tools.chained_sums.algorithm import State
-from tests.tools.chained_sums.network import Member, Network, SeededEntropy, signer_of
+from tests.tools.chained_sums.network import Member, Network, signer_of
+from tests.tools.entropy import SeededEntropy
 
 
 @dataclass(eq=False)

@@ -34,15 +34,9 @@ from node.core.averaging.chained import (
 )
 from tests.tools.chained_sums.algorithm import Algorithm, State
 from tests.tools.chained_sums.oracles import Oracles
+from tests.tools.entropy import SeededEntropy
 
 RECONNECT_MS = 200
-
-
-class SeededEntropy:
-    """Implements `Entropy`."""
-
-    def __init__(self, seed: object) -> None:
-        self.bytes = random.Random(str(seed)).randbytes
 
 
 @cache

@@ -39,7 +39,8 @@ from node.core.averaging.chained.messages import (
 )
 from node.learning.spec.trees import WORDS_MAX
 from tests.tools.chained_sums.algorithm import Algorithm
-from tests.tools.chained_sums.network import Network, SeededEntropy, signer_of
+from tests.tools.chained_sums.network import Network, signer_of
+from tests.tools.entropy import SeededEntropy
 
 HELLO = Hello(0, bytes(32), 0)
 PIECE = bytes(16)

@@ -5,7 +5,6 @@ before the all-reduce was separated from FedAvg.
 """
 
 import hashlib
-import random
 
 import numpy as np
 import pytest
@@ -21,7 +20,6 @@ from node.ledger.contracts.training import Aggregation, Rule
 from node.ledger.contracts.training.options import JobOptions, ProposeJob, named_terms
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import Statistics, Trained
-from tests.tools import training
 from tests.tools.training import FakeLearner, TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
@@ -66,11 +64,6 @@ DIGESTS = {
 """The last model file, and the roots of all updates and sums."""
 
 
-class SeededEntropy:
-    def __init__(self, org):
-        self.bytes = random.Random(org).randbytes
-
-
 class SeededLearner(FakeLearner):
     """Uses real model files. Its updates come from a hash, so they don't depend on NumPy's generators."""
 
@@ -94,7 +87,7 @@ def noise(seed, size):
 
 
 @pytest.mark.parametrize("name", JOBS)
-async def test_digests_are_unchanged(tmp_path, monkeypatch, name):
+async def test_digests_are_unchanged(tmp_path, name):
     sizes, aggregation, norm_max = JOBS[name]
     start = write_start({tensor: noise(tensor, size) for tensor, size in sizes.items()}, None)
     recipe = {
@@ -107,7 +100,6 @@ async def test_digests_are_unchanged(tmp_path, monkeypatch, name):
     world = TrainingWorld(tmp_path, count, rounds=ROUNDS, minimum=count, recipe=canonical_json(recipe))
     stage_start(tmp_path / "m0" / "models", start)
     for org, member in world.members.items():
-        monkeypatch.setattr(training, "SystemEntropy", lambda org=org: SeededEntropy(org))
         member.learner, member.egress = SeededLearner(org, 0), EgressPolicy(norm_max=norm_max)
         member.start()
     try:
