@@ -19,10 +19,11 @@ from numpy.typing import NDArray
 
 from node.base.codec import decode
 from node.base.crypto import Ed25519Signer
-from node.base.ports import BulkRefused, LinkError, PeerRefused, Writes
+from node.base.ports import BulkRefused, Entropy, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.averaging.fedavg import Buffers
 from node.edge.storage.sealed import FileSealer
+from node.edge.telemetry import SystemEntropy
 from node.edge.transport.limits import FETCHES_PER_PEER_MAX
 from node.engine.exchange import Chunks, Fetcher, Served, Server
 from node.engine.training import EgressPolicy, TrainingEngine
@@ -50,7 +51,6 @@ from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
 from node.ml.ports import Contributed, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.testing.contract_bench import ContractBench
-from tests.tools.entropy import SeededEntropy
 from tests.tools.proposals import PLAIN, proposal
 from tests.tools.virtual_time import VirtualLoop
 
@@ -290,8 +290,7 @@ class WorldMember:
         self.rows = FileRows(folder / "data.csv")
         self.key = X25519PrivateKey.generate()
         self.node_key = Ed25519Signer(org.encode().ljust(32))
-        self._entropy = SeededEntropy(org)
-        """Seeded, because tests bound the largest error of dithered updates."""
+        self.entropy: Entropy = SystemEntropy()
         self.alive = False
         self.behind = False
         self.chunk_s = 0.0
@@ -318,7 +317,7 @@ class WorldMember:
             transport=transport,
             learner=learner,
             clock=clock,
-            entropy=self._entropy,
+            entropy=self.entropy,
             sealer=FileSealer(self.key.private_bytes_raw()),
             submit=self._submit,
             rows=self.rows,

@@ -20,6 +20,7 @@ from node.ledger.contracts.training import Aggregation, Rule
 from node.ledger.contracts.training.options import JobOptions, ProposeJob, named_terms
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import Statistics, Trained
+from tests.tools.entropy import SeededEntropy
 from tests.tools.training import FakeLearner, TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
@@ -101,6 +102,7 @@ async def test_digests_are_unchanged(tmp_path, name):
     stage_start(tmp_path / "m0" / "models", start)
     for org, member in world.members.items():
         member.learner, member.egress = SeededLearner(org, 0), EgressPolicy(norm_max=norm_max)
+        member.entropy = SeededEntropy(org)
         member.start()
     try:
         proposal = ProposeJob(world.terms, named_terms(JobOptions(aggregation)))

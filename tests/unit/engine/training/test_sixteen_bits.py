@@ -21,6 +21,7 @@ from node.learning.worker.output_checks import prepared_model
 from node.ledger.contracts.training import Aggregation, JobState, Phase, Rule
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError, Statistics, Trained
+from tests.tools.entropy import SeededEntropy
 from tests.tools.secure_world import ROWS
 from tests.tools.server_optimizers import server_steps
 from tests.tools.training import FakeLearner, TrainingWorld
@@ -69,6 +70,8 @@ async def running(folder, factors, aggregation=SECURE, sizes=SIZES, norm_max=Non
     for org, member in world.members.items():
         member.learner, member.egress = ScheduledLearner(org, sum(sizes.values())), EgressPolicy(norm_max=norm_max)
         member.learner.factors = factors
+        # The tests bound the largest error, which depends on the dither.
+        member.entropy = SeededEntropy(org)
     async with world:
         world.approve(ROWS)
         yield world
