@@ -5,13 +5,14 @@ import sys
 from contextlib import suppress
 
 import structlog
+from structlog.dev import plain_traceback
 
 
 def configure_logs(*, json: bool, level: str = "info") -> None:
     """Log to standard error. `level` is debug, info, warning or error."""
-    renderer = (
-        structlog.processors.JSONRenderer() if json else structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty())
-    )
+    # With its default formatter, structlog 25 warns about every exception that is already text.
+    console = structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty(), exception_formatter=plain_traceback)
+    renderer = structlog.processors.JSONRenderer() if json else console
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,
