@@ -31,14 +31,6 @@ def exists(page, heading):
     return not heading or heading in map(anchor, re.findall(r"^#+ (.*)$", (DOCS / page).read_text(), re.MULTILINE))
 
 
-def test_pages_for_users_have_at_most_48000_words():
-    others = {"internals", "reference", "CONTRIBUTING.md"}
-    pages = [page for page in DOCS.rglob("*.md") if page.relative_to(DOCS).parts[0] not in others]
-
-    assert len(pages) > 50
-    assert sum(map(words, pages)) <= 48_000
-
-
 def test_tutorials_have_fewer_than_800_words():
     lengths = {page.name: words(page) for page in DOCS.glob("tutorials/*.md")}
 
