@@ -294,15 +294,17 @@ class Jobs:
     ) -> Outcome:
         """Propose a job that resumes from a finished job's model, with the same terms and protections.
 
-        `participants` adds members, who receive that model, and `without` removes some. A private job pays its privacy
-        cost again. For trees, `rounds` is the number of boosting rounds to add.
+        `participants` adds members, who receive that model, and `without` removes some. Another member that left the
+        job must be named in one of them. A private job pays its privacy cost again. For trees,
+        `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
         from node.app.folder.audit_facts import call_ref
         from node.app.jobs.continuation import continued, continued_options, participants_after
 
         previous = await self.get(job)
-        orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without)
+        left = [org for org in previous["left_out"] if org != self._session.settings.org]
+        orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without, left)
         members = await self._session.require_members(set(orgs) - set(previous["participants"]))
         if absent := [org for org in orgs if org not in members]:
             options_to_add = " ".join(f"--without {org}" for org in absent)

@@ -82,9 +82,9 @@ PERMITTED = {
 
 
 class Person:
-    def __init__(self, http, member, name, role):
+    def __init__(self, http, member, name, *roles):
         users = Users(member.folder)
-        users.add(name, [role])
+        users.add(name, roles)
         self.http, self.headers = http, {"Authorization": f"Bearer {users.issue(name, 'token', 600)}"}
         self.received = []
 

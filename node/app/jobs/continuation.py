@@ -1,6 +1,6 @@
 """Builds a job that continues a finished one, with its model, scaling, learning-rate schedule and server optimizer."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -114,14 +114,27 @@ def _with_more_trees(
     return replace(terms, rounds=sums, minimum=count, recipe=canonical_json(recipe.model_dump()))
 
 
-def participants_after(previous: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
-    """The participants of a job that continues one with `previous`. Raises `ContinuationError`."""
+def participants_after(
+    previous: Sequence[str], added: Sequence[str], removed: Sequence[str], left: Collection[str] = ()
+) -> list[str]:
+    """The participants of a job that continues one with `previous`. Raises `ContinuationError`.
+
+    Those who `left` that job have no right to its final model, so they take part only if they are added again.
+    """
     if unknown := sorted(set(removed) - set(previous)):
         raise ContinuationError(f"cannot leave out {unknown[0]}: the job's participants are {', '.join(previous)}")
     if both := sorted(set(added) & set(removed)):
         raise ContinuationError(f"{both[0]} cannot be both added and left out")
+    remaining = set(previous) - set(left)
+    if undecided := sorted(set(previous) - {*remaining, *added, *removed}):
+        without = " ".join(f"--without {org}" for org in undecided)
+        again = " ".join(f"--participant {org}" for org in undecided)
+        raise ContinuationError(
+            f"continuing would send the model to members that are no longer in the job: {', '.join(undecided)}. "
+            f"To leave them out, add: {without}. To send them the model, an admin can add: {again}"
+        )
     # In `job propose`, the option lists all participants, so omitting some here probably means to remove them.
-    if set(added) & set(previous) and (omitted := sorted(set(previous) - {*added, *removed})):
+    if set(added) & remaining and (omitted := sorted(remaining - {*added, *removed})):
         raise ContinuationError(
             f"--participant adds members to the job's participants ({', '.join(previous)}); name only new ones, and "
             f"to remove one, use: --without {omitted[0]}"

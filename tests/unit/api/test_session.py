@@ -40,7 +40,7 @@ async def test_continuing_a_job_of_former_members_suggests_leaving_them_out():
         return {"members": [{"org": "east", "votes": True}]}
 
     async def get(_job):
-        return {"participants": ["east", "north", "west"]}
+        return {"participants": ["east", "north", "west"], "left_out": {}}
 
     session = SimpleNamespace(client=SimpleNamespace(query=query))
     session.require_members = partial(Session.require_members, session)

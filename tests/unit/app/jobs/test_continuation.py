@@ -127,6 +127,15 @@ def test_a_job_without_a_schedule_or_a_program_has_only_fields_that_earlier_rele
     assert json.loads(terms_after(first, 1, data).recipe)["start"].keys() == {"sha256", "values"}
 
 
+def test_a_member_that_left_must_be_removed_or_added_again():
+    previous, left = ["a", "b", "c"], ["c", "never-approved"]
+
+    assert participants_after(previous, [], ["c"], left) == ["a", "b"]
+    assert participants_after(previous, ["c"], [], left) == previous
+    with pytest.raises(ContinuationError, match=r"add: --without c\. .* add: --participant c$"):
+        participants_after(previous, ["d"], ["a"], left)
+
+
 def test_participants_are_added_and_removed_only_explicitly():
     assert participants_after(["a", "b"], ["c"], ["a"]) == ["b", "c"]
     assert participants_after(["a", "b"], ["a", "b", "c"], []) == ["a", "b", "c"]
