@@ -9,6 +9,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
 from node.base.text import is_text
 from node.common.timestamps import iso
 from node.operator import Outcome
@@ -71,12 +72,22 @@ class Approvals:
     async def discard(self, approval: str) -> WaitingApproval:
         """Drop a first approval, and return it. Unlike a refusal, this tells the other members nothing."""
         first = await self._find(approval)
-        await run_in_thread(lambda: self._store.drop(lambda other: other == first, "it was discarded"))
+        await run_in_thread(
+            lambda: self._store.drop(lambda other: other.decision == first.decision, "it was discarded")
+        )
         return _document(first)
 
     async def _waiting(self) -> builtins.list[FirstApproval]:
         ids = {entry["id"] for entry in (await self._session.client.status()).get("first_approvals", ())}
-        return [first for first in await run_in_thread(self._store.all) if first.decision.id in ids]
+        return [first for first in await run_in_thread(self._visible) if first.decision.id in ids]
+
+    def _visible(self) -> builtins.list[FirstApproval]:
+        """All first approvals, without the notes on the caller's own proposals. Blocking."""
+        sign_off = SignOff(Folder(self._session.folder), people=2)
+        return [
+            first.model_copy(update={"notes": ()}) if sign_off.is_barred(first.decision.subject) else first
+            for first in self._store.all()
+        ]
 
     async def _find(self, text: str) -> FirstApproval:
         waiting = await self._waiting() if text else []

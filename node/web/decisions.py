@@ -8,7 +8,6 @@ from starlette.requests import Request
 from node.api import Member
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
-from node.operator import OperatorRefusal
 from node.web.pages import PageData
 from node.web.sessions import may
 
@@ -33,6 +32,17 @@ async def people(member: Member, request: Request, subject: str, proposer: str) 
     }
 
 
+async def visible_notes(member: Member, request: Request, subject: str, notes: list[str]) -> list[str]:
+    """The notes of a job or study if the user may approve it. They can quote the rows that its proposer chose."""
+    if not notes or not may(request, "data.notes"):
+        return []
+    status = await member.status()
+    sign_off = SignOff(Folder(request.app.state.folder), status.get("approvers", 1))
+    if await asyncio.to_thread(sign_off.is_barred, subject):
+        return []
+    return notes
+
+
 async def _waiting(member: Member, request: Request) -> list[dict[str, Any]]:
     approvals = await member.approvals.list()
 
@@ -48,8 +58,4 @@ def _proposal(request: Request, count: int, subject: str) -> dict[str, Any]:
     """Whether the user may not approve it as its proposer, and for approvers, which colleague proposed it."""
     sign_off = SignOff(Folder(request.app.state.folder), count)
     colleague = sign_off.proposers.get(subject) if may(request, "approvals.list") else None
-    try:
-        sign_off.require_not_proposer(subject)
-    except OperatorRefusal:
-        return {"is_own": True, "colleague": colleague}
-    return {"is_own": False, "colleague": colleague}
+    return {"is_own": sign_off.is_barred(subject), "colleague": colleague}

@@ -21,7 +21,7 @@ from node.operator import DaemonRefused
 from node.programs.bundle import files_in, require_reviewable
 from node.web import charts, recipes
 from node.web.approvals import offered_paths, usable_data_sets
-from node.web.decisions import people
+from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.importances import read_importances
 from node.web.pages import PageData
@@ -58,6 +58,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
     ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
     shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
+    notes = [*job["notes"], *(status["notes"] if is_worked_on else ())]
     return PageData(
         "job.html",
         job["name"],
@@ -100,7 +101,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
-            "notes": [*job["notes"], *(status["notes"] if is_worked_on else ())] if can("data.notes") else [],
+            "notes": await visible_notes(member, request, job["id"], notes),
         },
         is_assigned=is_own,
     )

@@ -14,7 +14,7 @@ from node.api import Member
 from node.api.shapes import Study
 from node.base.errors import ExplainedError
 from node.web.approvals import offered_paths, usable_data_sets
-from node.web.decisions import people
+from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
 from node.web.pages import PageData
 from node.web.permissions import is_assigned, without_paths
@@ -49,8 +49,7 @@ async def study_detail(member: Member, request: Request) -> PageData:
             ],
             "people": await people(member, request, study["id"], study["proposer"]),
             "approval": await _approval(member, request, study, org) if may(request, "studies.approve") else None,
-            # Notes may quote the member's data.
-            "notes": study["notes"] if may(request, "data.notes") else [],
+            "notes": await visible_notes(member, request, study["id"], study["notes"]),
         },
     )
 

@@ -61,7 +61,8 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
             with acting_as(BOB):
                 await analyst.stats.glm("disease ~ age", family="binomial")
 
-        approval, *uses = await entries(owner, data="rows.csv")
+        preview, check, approval, *uses = await entries(owner, data="rows.csv")
+        assert [(one["what"], one["person"]) for one in (preview, check)] == [("Data reviewed", "annika")] * 2
         sha256 = hashlib.sha256((owner.folder.root / "rows.csv").read_bytes()).hexdigest()
         assert (approval["person"], approval["outcome"], approval["fields"]["sha256"]) == ("annika", "accepted", sha256)
         assert [(use["org"], use["approved_by"], use["source"]) for use in uses] == [("m1", ["annika"], "trail")] * 2
@@ -134,6 +135,7 @@ async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
         found = await entries(owner, data="rows.csv")
         assert [(one["event"], one["fields"].get("study"), one["outcome"]) for one in found] == [
             ("study-proposed", study.hex(), "submitted"),
+            ("data-reviewed", study.hex(), ""),
             ("study-approved", study.hex(), "accepted"),
             ("query-asked", study.hex(), "submitted"),
             ("query-answered", study.hex(), ""),
@@ -141,8 +143,8 @@ async def test_proposals_have_their_ids_and_belong_to_the_approved_data():
             ("study-proposed", amendment.hex(), "submitted"),
             ("study-refused", amendment.hex(), "accepted"),
         ]
-        assert (found[0]["what"], found[5]["what"]) == ("Study proposed", "Amendment proposed")
-        assert (found[2]["fields"]["query"], "fingerprint" in found[2]["details"]) == (query, False)
+        assert (found[0]["what"], found[6]["what"]) == ("Study proposed", "Amendment proposed")
+        assert (found[3]["fields"]["query"], "fingerprint" in found[3]["details"]) == (query, False)
 
 
 async def test_an_export_a_continuation_and_a_validation_belong_to_the_data_of_the_job(tmp_path):

@@ -107,6 +107,7 @@ class Approvals:
         self._require_confirmed_unit(job, unit, None)
         data = self._chooser.name(data)
         path = self._chooser.file(data)
+        await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         await self._require_no_bypass(path, ())
         hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
         async with self._attempt(job) as deleted:
@@ -142,6 +143,7 @@ class Approvals:
         charge = charge_summary(self._state, job, data, self._org)
         self._require_confirmed_unit(job, unit, privacy.unit_of(self._state, data))
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
+        await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         root = selection.root

@@ -6,7 +6,7 @@
 
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Literal
 
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
@@ -45,15 +45,34 @@ class SignOff:
         self._trail = AuditTrail(folder)
         self._users = Users(folder)
 
-    def require_not_proposer(self, subject: str) -> None:
-        """Raises `OperatorRefusal` if the caller proposed this, and may not approve it."""
+    def is_barred(self, subject: str) -> bool:
+        """Whether the caller proposed this, and therefore may neither approve it nor read its notes on the data."""
         actor = caller()
         if not self.needs_two and (actor.is_admin or person_of(actor) == SERVER):
+            return False
+        return self.is_caller(self.proposers.get(subject))
+
+    def require_not_proposer(self, subject: str) -> None:
+        """Raises `OperatorRefusal` if the caller proposed this, and may not approve it."""
+        if not self.is_barred(subject):
             return
-        if self.is_caller(self.proposers.get(subject)):
-            others = "two other approvers" if self.needs_two else "another approver"
-            shared = "" if person_of(actor) != SERVER else " (all commands and links without a name are one person)"
-            raise OperatorRefusal(f"you proposed this{shared}, so you cannot approve it; ask {others}")
+        others = "two other approvers" if self.needs_two else "another approver"
+        shared = "" if person_of(caller()) != SERVER else " (all commands and links without a name are one person)"
+        raise OperatorRefusal(
+            f"you proposed this{shared}, so you cannot approve it or review it with data; ask {others}"
+        )
+
+    def begin_review(self, kind: Literal["study", "job"], subject: str, data: str) -> None:
+        """Authorize and audit a check of data against a proposal, before any row is read. Raises `OperatorRefusal`.
+
+        A proposal can be written so that the check's notes and errors reveal single rows, even if no approval follows.
+        `data` is empty if the data of an earlier approval is reused.
+        """
+        self.require_not_proposer(subject)
+        try:
+            self._trail.require("data-reviewed", actor=caller(), data=data or None, **{str(kind): subject})
+        except TrailUnwritable as error:
+            raise OperatorRefusal(f"cannot record the review of your data: {error}") from error
 
     def require(self, decision: Decision, notes: Sequence[str] = ()) -> None:
         """Return if the decision may take effect; then call `first_approvals.remove`, so that it does only once.

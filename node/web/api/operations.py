@@ -17,7 +17,8 @@ from node.app.folder.settings import Folder
 from node.base.threads import run_in_thread
 from node.web import files, history
 from node.web.approvals import offered_paths, usable_data_sets
-from node.web.dispatch import Operation
+from node.web.decisions import visible_notes
+from node.web.dispatch import Operation, method_of
 from node.web.permissions import QUERIES_AND_VALIDATION
 from node.web.staging import StagingDirectory
 
@@ -46,6 +47,11 @@ async def _data_choices(request: Request, member: Member) -> dict[str, list[str]
         "data_sets": await usable_data_sets(member, (await member.status())["org"]),
         "files": await run_in_thread(offered) if request.state.user.may("server.files") else [],
     }
+
+
+async def _details(method: str, request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
+    details = await method_of(member, method)(**arguments)
+    return {**details, "notes": await visible_notes(member, request, details["id"], details["notes"])}
 
 
 async def _propose_study(request: Request, member: Member, text: str) -> Outcome:
@@ -110,6 +116,8 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     "member.whoami": _whoami,
     "member.waiting": _waiting,
     "data.choices": _data_choices,
+    "studies.get": partial(_details, "studies.get"),
+    "jobs.get": partial(_details, "jobs.get"),
     "studies.propose": _propose_study,
     "studies.amend": _amend_study,
     **{method: partial(_query, method) for method in (*QUERIES_AND_VALIDATION, "stats.result")},

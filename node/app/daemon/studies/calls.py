@@ -58,16 +58,16 @@ class StudyCalls:
         }
 
     async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
+        found = await self._begin_review(study, options)
         try:
-            if self.data.is_paused(found := self._study(study.hex())):
+            if self.data.is_paused(found):
                 return await self.resumptions.run(found, options, None)
             return await self.approvals.review(found, options)
         finally:
             self.agent.wake()
 
     async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
-        found = self._study(study.hex())
-        self.sign_off.require_not_proposer(found.id.hex())
+        found = await self._begin_review(study, options)
         try:
             if self.data.is_paused(found):
                 review = await self.resumptions.run(found, options, self.sign_off)
@@ -83,11 +83,18 @@ class StudyCalls:
                 return outcome
         return replace(await self.submit(found.id, studies.CONTRACT, "approve", encode(approve)), notes=notes)
 
+    async def _begin_review(self, study: bytes, options: StudyOptions) -> StudyView:
+        found = self._study(study.hex())
+        data_set, _, _version = options.data_set.partition("@")
+        await asyncio.to_thread(self.sign_off.begin_review, "study", found.id.hex(), data_set or options.data)
+        return found
+
     async def approve_query(self, query: bytes) -> Outcome:
         study, job = self._query(query.hex())
         if not is_awaited(job, self.org):
             state = query_summary(self.state, study, job, self.org)["state"]
             raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")
+        self.sign_off.require_not_proposer(job.id.hex())
         if (why := await self.agent.why_refused(study, job)) is not None:
             cause = self.data.errors.get(study.id, why) if why == DATA_UNUSABLE else why
             raise OperatorRefusal(f"cannot approve the query: {cause}")
