@@ -344,6 +344,13 @@ class Data:
 
         return await exclude(self._session, name, column, ids, read_as)
 
+    async def resume(self, name: str) -> None:
+        """Confirm that a data set which a restore has paused lacks no exclusion. See docs/opt-out.md."""
+        # Imported lazily: loads pyarrow.
+        from node.api.data_exclusion import resume
+
+        await resume(self._session, name)
+
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks.
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from node.api.data import Excluded
 from node.api.data_filtering import find_excluded, retire, stored_table, without_excluded
 from node.api.data_registration import NewVersion, add_version, publish_version
+from node.api.data_study_copies import add_study_copies, add_study_copy
 from node.api.data_uses import Use, uses_of
 from node.api.data_versions import read_replicas
 from node.api.errors import InvalidArgument
@@ -16,6 +17,15 @@ from node.api.session import Question, Session, run_in_thread
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import copies_of
 from node.app.folder.formats import raise_folder_format
+from node.app.folder.lost_exclusions import (
+    EXCLUDED,
+    RecordedExclusion,
+    TrailReader,
+    check_ledger,
+    check_trail,
+    ids_digest,
+    lost_exclusions,
+)
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.errors import ExplainedError
@@ -61,8 +71,11 @@ async def exclude(
     latest = _latest(vault, name)
     with vault.exclusions.locked(name := latest.name):
         latest = _latest(vault, name)
-        after, new = _extended(vault.exclusions.read(name), IdList(column, tuple(listed), by), read_as)
+        before = vault.exclusions.read(name)
+        after, new = _extended(before, IdList(column, tuple(listed), by), read_as)
         registered = _registered(folder, latest.data)
+        recorded = await run_in_thread(lambda: _check_for_losses(vault, folder, name, registered))
+        missing = vault.pauses.missing(name)
         survey = await run_in_thread(lambda: _survey(vault, folder, latest, after, registered))
         matches, unmatched = survey.matches, tuple(id_ for id_ in new if id_ not in survey.found)
         rows, uses = 0 if matches is None else int(matches.is_listed.sum()), _uses(session, latest, survey.retired)
@@ -78,11 +91,22 @@ async def exclude(
             session.say(warning := await run_in_thread(lambda: _no_match_warning(vault, latest, column, new, after)))
             words = f"No id matches column {column}. {words}"
             effects.insert(0, warning)
+        if missing:
+            session.say(warning := _pause_warning(name, missing.values()))
+            effects.append(warning)
         session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(effects)))
         await run_in_thread(lambda: _stop_uses(vault, folder, name, survey, uses))
         fields = {"data": latest.data, "column": column, "ids": len(new), "rows": rows}
-        AuditTrail(folder).record("persons-excluded", actor=caller(), **fields, stopped=[use.name for use in uses])
+        fields["sizes"] = sorted({size for size, _ in survey.tables})
+        fields |= {"digest_before": ids_digest(vault, before), "digest_after": ids_digest(vault, after)}
+        AuditTrail(folder).record(EXCLUDED, actor=caller(), **fields, stopped=[use.name for use in uses])
+        if missing:
+            _settle_repeated(session, vault, name, missing, recorded)
         version = await run_in_thread(lambda: _add(vault, folder, latest, matches)) if matches and rows else latest
+        for note in await run_in_thread(lambda: add_study_copies(vault, folder, latest.owner, name)):
+            session.say(note)
+    if version.copy_of is not None:
+        registered = []  # A study copy is never registered.
     if version.kind != latest.kind:
         session.say(f"version {version.number} is a Parquet file, with the same values")
     outcome = await _publish(session, vault, version, registered) if registered else None
@@ -97,6 +121,53 @@ async def exclude(
     return Excluded(version.number, rows, unmatched, tuple(use.name for use in uses), outcome, is_pending)
 
 
+async def resume(session: Session, name: str) -> None:
+    """See `Data.resume`."""
+    vault = await session.vault()
+    folder = Folder(session.folder)
+    name = name.removeprefix(f"{session.settings.org}/")
+    data = f"{session.settings.org}/{name}"
+    await run_in_thread(lambda: _check_for_losses(vault, folder, name, _registered(folder, data)))
+    if name not in vault.pauses.names():
+        raise InvalidArgument(f"{name} is not a paused data set of this member; to see those, run: lepton status")
+    missing = vault.pauses.missing(name)
+    descriptions = sorted(missing.values())
+    words = f"Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again."
+    session.confirm(Question(words=words, notes=tuple(f"The vault lacks {text}." for text in descriptions)))
+    await session.require_record("data-resumed", data=data, missing=descriptions)
+    for change in missing:
+        vault.pauses.settle(name, change)
+
+
+def _check_for_losses(
+    vault: Vault, folder: Folder, name: str, registered: Sequence[sharing.DataSet]
+) -> list[RecordedExclusion]:
+    """Record the pauses that the daemon would, which may be stopped. Returns the audit trail's exclusions."""
+    recorded = []
+    # An unreadable trail must not prevent an exclusion.
+    with suppress(OSError):
+        recorded = TrailReader(folder).read()
+    check_ledger(vault, name, registered)
+    check_trail(vault, recorded)
+    return recorded
+
+
+def _pause_warning(name: str, missing: Iterable[str]) -> str:
+    return (
+        f"WARNING: {name} is paused, because the vault lacks {', and '.join(sorted(missing))}. This command can end "
+        "the pause, so the ids must include everyone who has opted out since your backup."
+    )
+
+
+def _settle_repeated(
+    session: Session, vault: Vault, name: str, missing: Iterable[Digest], recorded: Sequence[RecordedExclusion]
+) -> None:
+    """End the pause, unless the trail shows that ids are still missing. The ledger cannot show that."""
+    for change in set(missing) - {entry.line for entry in lost_exclusions(vault, name, recorded)}:
+        vault.pauses.settle(name, change)
+    session.say(vault.pauses.why_paused(name) or f"{name} is no longer paused")
+
+
 def _id_text(id_: object) -> str:
     if not isinstance(id_, str) and (isinstance(id_, bool) or not hasattr(id_, "__index__")):
         raise InvalidArgument(f"ids must be text or integers, but one has the type {type(id_).__name__}")
@@ -107,6 +178,10 @@ def _latest(vault: Vault, name: str) -> Version:
     records, short_name = vault.records_of(name)
     if records is not vault.records:
         raise InvalidArgument(f"only its owner can exclude persons from {name}; delete your copy: lepton data remove")
+    stored, damages = records.look(short_name)
+    if stored and not damages and all(version.copy_of for version in stored):
+        # Persons can still opt out of the studies on these.
+        return stored[-1]
     return records.version(short_name)
 
 
@@ -150,8 +225,7 @@ def _survey(
             continue
         try:
             table = stored_table(vault, version)
-            made = next((entry for entry in exclusions.filtered if entry.root == version.root), None)
-            if not (lists := exclusions.lists[made.lists if made else 0 :]):
+            if not (lists := exclusions.unapplied(version.root)):
                 continue
             matches = find_excluded(table, lists, exclusions)
         except ExplainedError:
@@ -205,6 +279,8 @@ def _stop_uses(vault: Vault, folder: Folder, name: str, survey: _Survey, uses: I
 def _add(vault: Vault, folder: Folder, latest: Version, matches: Matches) -> Version:
     new = NewVersion(latest.name, latest.label, latest.purpose, latest.place, None, ())
     try:
+        if latest.copy_of is not None:
+            return add_study_copy(vault, folder, latest)
         with without_excluded(vault, folder, new.name, stored_table(vault, latest), matches) as addition:
             return addition.add(lambda rows: add_version(vault, rows, new, lambda count: None, vault.origin(latest)))
     except (ExplainedError, OSError) as error:

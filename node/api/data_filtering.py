@@ -65,6 +65,16 @@ def stored_table(vault: Vault, version: Version) -> Table:
     return Table(source, vault.files(version)[0].path, version.columns)
 
 
+def stored_content(table: Table, file: BinaryIO) -> Stream:
+    """A table as the content of another version. `file` is the open table."""
+
+    def read_at(offset: int, count: int) -> bytes:
+        file.seek(offset)
+        return file.read(count)
+
+    return Stream(table.file_name, table.source.kind, table.columns, table.source.size_bytes, read_at)
+
+
 def find_excluded(table: Table, lists: Sequence[IdList], exclusions: Exclusions) -> Matches:
     """The rows of the persons in these lists, of which there is at least one."""
     if table.source.kind not in TABLE_KINDS.values():
@@ -166,11 +176,6 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
 
 def _as_latest(vault: Vault, name: str, content: Content, stack: ExitStack) -> Stream | None:
     """The content of the latest version, if that is usable and has the same rows."""
-
-    def read_at(offset: int, count: int) -> bytes:
-        file.seek(offset)
-        return file.read(count)
-
     with suppress(ExplainedError):
         file = stack.enter_context(vault.open(latest := vault.records.version(name)))
         table, read_as = stored_table(vault, latest), parse_read_as(vault.exclusions.read(name).read_as)
@@ -178,7 +183,7 @@ def _as_latest(vault: Vault, name: str, content: Content, stack: ExitStack) -> S
         has_types = content.kind == "csv" or content.columns == latest.columns
         is_alike = has_types and content.kind in (latest.kind, *STATISTICAL_KINDS)
         if is_alike and has_same_rows(_source_of(content), table.source, read_as):
-            return Stream(table.file_name, latest.kind, latest.columns, latest.plain_bytes, read_at)
+            return stored_content(table, file)
     return None
 
 

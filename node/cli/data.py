@@ -163,6 +163,27 @@ def exclude(
         print_text(f"Stopped at this member: {', '.join(result.stopped)}. To see what waits for you: lepton status")
 
 
+@commands.command()
+def resume(
+    context: typer.Context,
+    name: Name,
+    yes: Annotated[bool, typer.Option("--yes", help="Resume it without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Confirm that a paused data set lacks no exclusion.
+
+    After a restore, a data set pauses if the ledger or the audit trail shows a change that the vault lacks. If anyone
+    has opted out since the backup, repeat `lepton data exclude` instead. See docs/opt-out.md.
+
+    Example: lepton data resume patients
+    """
+    call_member(context.obj, lambda member: member.data.resume(name), yes=yes, json=json)
+    if json:
+        print_json({"resumed": name})
+    else:
+        print_text(f"Resumed {name}.")
+
+
 @contextmanager
 def _printing_misfits(json: bool) -> Iterator[None]:
     try:

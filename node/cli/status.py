@@ -88,6 +88,7 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
     if paused := status.get("paused_because"):
         rows.append(("data use paused", paused))
+    rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"

@@ -111,6 +111,8 @@ class CapabilityStatus(TypedDict):
     """How many people must approve a decision: `[approvals] people`."""
     first_approvals: NotRequired[list[dict[str, Any]]]
     """The decisions that wait for a second approver, each with `id`, `kind`, `subject`, `what` and `since_ms`."""
+    paused_data: dict[str, str]
+    """Why each data set is paused that may have lost an exclusion in a restore."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
     notification_errors: NotRequired[list[str]]

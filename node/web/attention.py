@@ -36,6 +36,8 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
     errors += [f"Pending on the ledger, and in force here: {each['what']}." for each in status.get("withdrawals", ())]
     if paused := status.get("paused_because"):
         errors.append(f"All use of data is paused: {paused}.")
+    for name, why in status.get("paused_data", {}).items():
+        errors.append(why if with_details else f"{name} is paused. This member's operator can see why.")
     items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
     if status["trouble"] and with_details:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))

@@ -300,6 +300,11 @@ async def test_a_version_that_an_exclusion_rewrote_is_refused_until_it_is_export
         with pytest.raises(OperatorRefusal, match="Export the table as CSV"):
             await approve(net, "m1")
 
+        (tmp_path / "other.csv").write_text((tmp_path / "fresh.csv").read_text().replace("m1-1,", "new,"))
+        await m1.data.add(tmp_path / "other.csv", "registry", label="a", purpose="research")
+        with pytest.raises(DaemonRefused, match="has other persons than the study"):
+            await m1.studies.approve(paused)
+
         await m1.data.add(tmp_path / "fresh.csv", "registry", label="a", purpose="research")
         await m1.studies.approve(paused)
         study = await m1.studies.get(paused)

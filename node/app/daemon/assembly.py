@@ -15,6 +15,7 @@ from node.app.daemon.consent.returned import BaselineCheck
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.gate import DecisionGate
+from node.app.daemon.exclusion_watch import ExclusionWatch
 from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
@@ -221,6 +222,7 @@ class MemberNode(LedgerNode):
         router = Router(read_proxy(self._folder.root, self._settings.network))
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
+            ExclusionWatch(self.org, self._folder, self.store.state, self._vault),
             withdrawals,
             self._assemble_decisions(withdrawals),
             upkeep,

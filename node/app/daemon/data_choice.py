@@ -70,16 +70,20 @@ class DataChooser:
         used: tuple[Used, ...] = ()
         if registered:
             grant = None if own else self._find_grant(data, version, requested, purpose)
-            used = (Used(data, registered[version.root], grant),)
+            used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
 
     def _local_version(self, data: str, registered: Mapping[Digest, int], number: int | None) -> Version:
         """The version with this number, or the latest. If any version is registered, only those count. Blocking."""
         try:
             records, name = self._vault().records_of(data)
-            stored = [version for version in records.versions(name) if not registered or version.root in registered]
+            stored = [
+                version for version in records.versions(name) if version.copy_of is None or version.number == number
+            ]
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
+        if registered:
+            stored = [version for version in stored if (version.copy_of or version.root) in registered]
         if not stored:
             command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
             raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")

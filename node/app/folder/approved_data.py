@@ -24,7 +24,7 @@ from node.app.folder.commitments import (
     read_record,
 )
 from node.app.folder.data_links import is_output, relative_name
-from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, zeroed_hints
+from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, why_paused, zeroed_hints
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
@@ -126,7 +126,7 @@ class ApprovedRows:
 
     def is_stored(self, data: str, root: Digest) -> bool:
         """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
-        if retired_by(self._folder.vault, root) is not None:
+        if retired_by(self._folder.vault, root) is not None or why_paused(self._folder.vault, self._org, data):
             return False
         if (record := self._records.get((data, root))) is not None and record.exists():
             return True
@@ -147,6 +147,11 @@ class ApprovedRows:
         selection = self._approved(id_) if has_exclusions(self._folder.vault) else None
         fingerprint = None if selection is None else fingerprint_of(selection)
         return None if fingerprint is None else retired_by(self._folder.vault, fingerprint)
+
+    def why_paused(self, id_: Digest) -> str | None:
+        """Why the data set of a job or study is paused after a restore, or None. Only for this member's people."""
+        chosen = self._approved(id_) if has_exclusions(self._folder.vault) else None
+        return why_paused(self._folder.vault, self._org, chosen.data) if isinstance(chosen, SelectedDataSet) else None
 
     def _approved(self, id_: Digest) -> SelectedDataSet | FileCommitment | None:
         if id_ not in self._selected:

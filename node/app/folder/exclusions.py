@@ -11,10 +11,12 @@ from functools import lru_cache
 from pathlib import Path
 
 from node.app.folder.commitments import FileCommitment, file_commitment, parse_commitment, read_record
+from node.app.folder.vaults import write_private
 from node.base.limits import GROUP_IDS
 from node.base.read_hints import ZEROED
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.pauses import Pauses
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
@@ -43,10 +45,11 @@ def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, approvals: P
 
 
 def require_no_retired_copy(path: Path, vault: Vault) -> None:
-    """Raise `LearnerError` if the file or folder contains a table from which persons were excluded."""
+    """Raise `LearnerError` if the file or folder contains a table from which persons were or may be excluded."""
     try:
         files = scan(path).files.values() if path.is_dir() else [str(path)]
         retired = {table: name for name, record in vault.exclusions.all().items() for table in record.retired}
+        _require_no_paused_copy(files, vault)
     except (DataFolderError, VaultError) as error:
         raise LearnerError(f"cannot check the data for excluded persons: {error}") from error
     sizes = {size for size, _ in retired}
@@ -76,6 +79,20 @@ def is_rewritten(vault: Vault, version: Version) -> bool:
     """Whether an exclusion wrote this version as Parquet. Its types and labels may then depend on all its rows."""
     filtered = vault.exclusions.read(version.name).filtered if version.kind == "parquet" else ()
     return bool(filtered) and sha256_of(vault, version) in {entry.table for entry in filtered}
+
+
+def why_paused(vault: Path, org: OrgId, data: str) -> str | None:
+    """Why `owner/name` is paused until its operator has checked its exclusions, or None. Needs no key."""
+    owner, _, name = data.partition("/")
+    return Pauses(vault, write_private).why_paused(name) if owner == org else None
+
+
+def _require_no_paused_copy(files: Collection[str], vault: Vault) -> None:
+    """Compares sizes, because the backup may predate the whole data set, and the ledger has no plaintext digests."""
+    for name in vault.pauses.names():
+        sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
+        if any(os.path.getsize(file) in sizes for file in files):
+            raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
 
 
 def _approved_files(approvals: Path) -> Iterator[FileCommitment]:

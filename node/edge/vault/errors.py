@@ -4,6 +4,7 @@ VaultError
 ├── SourceRefused    the file or folder cannot be added
 ├── NotKept          the vault has no such data set or version
 ├── VersionRetired   the version has persons who were excluded
+├── DataSetPaused    the vault may have lost an exclusion from the data set
 ├── Busy             another command is writing to the vault
 ├── AlreadyKept      the vault has the same data already
 └── VersionDamaged   a part of a version is missing or changed, or cannot be decrypted
@@ -32,6 +33,10 @@ class VersionRetired(VaultError):
             f"version {version} of {name} is no longer used, because persons were excluded from it: use the latest "
             f"version of {successor}. If that has not been registered yet, repeat: lepton data exclude {successor}"
         )
+
+
+class DataSetPaused(VaultError):
+    """The data set may not be used for now, because the vault may have lost an exclusion of persons."""
 
 
 class Busy(VaultError):

@@ -17,6 +17,7 @@ from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.edge.vault.errors import Busy, VersionDamaged
+from node.edge.vault.pauses import PAUSES
 from node.edge.vault.records import WriteFile
 
 _FOLDER = "exclusions"
@@ -65,13 +66,22 @@ class Exclusions:
         """How the table was made; None if no rows were removed from it."""
         return next((entry for entry in reversed(self.filtered) if entry.table == table), None)
 
-    def successor_of(self, table: Digest) -> Filtered | None:
-        """The last table that differs from this one only by excluded persons."""
-        successor = None
+    def descendants_of(self, table: Digest) -> set[Digest]:
+        """This table, and those that differ from it only by excluded persons."""
+        tables = {table}
         for entry in self.filtered:
-            if entry.parent in (table, successor and successor.table):
-                successor = entry
-        return successor
+            if entry.parent in tables:
+                tables.add(entry.table)
+        return tables
+
+    def unapplied(self, root: Digest) -> tuple[IdList, ...]:
+        """The lists whose persons the version with this fingerprint may still have."""
+        applied = next((entry.lists for entry in self.filtered if entry.root == root), 0)
+        return self.lists[applied:]
+
+    def ids(self) -> set[tuple[str, str]]:
+        """Each excluded id, after its column."""
+        return {(entry.column, id_) for entry in self.lists for id_ in entry.ids}
 
 
 _RECORD = TypeAdapter(
@@ -88,8 +98,8 @@ def retired_by(vault: Path, fingerprint: Digest) -> str | None:
 
 
 def has_exclusions(vault: Path) -> bool:
-    """Whether any data is retired."""
-    return (vault / _FOLDER / "retired").exists()
+    """Whether any data is retired, or has ever been paused."""
+    return (vault / _FOLDER / "retired").exists() or (vault / PAUSES).exists()
 
 
 class ExclusionStore:

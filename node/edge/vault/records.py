@@ -65,6 +65,11 @@ class Version:
     """The transaction that put the version on the ledger; None until there is one."""
     received: Received | None = None
     """None for this member's own data sets."""
+    copy_of: Digest | None = None
+    """Set in a study copy, which has the rows of the earlier version with this fingerprint, less the excluded persons.
+
+    A study copy is never registered, and never the latest version.
+    """
 
     @property
     def data(self) -> str:
@@ -120,7 +125,7 @@ class Records:
         return versions, damages
 
     def version(self, name: str, number: int | None = None) -> Version:
-        """A version; by default the newest. Raises `VersionNotFound`, `VersionDamaged`."""
+        """A version; by default the newest that is no study copy. Raises `VersionNotFound`, `VersionDamaged`."""
         numbers = self.numbers(name)
         if not numbers and "@" in name:
             raise VersionNotFound(f"only study approve takes a name such as {name!r}; pass the name alone")
@@ -128,12 +133,15 @@ class Records:
             raise VersionNotFound(
                 f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list"
             )
-        wanted = numbers[-1] if number is None else number
-        if wanted not in numbers:
-            raise VersionNotFound(
-                f"the vault has no version {wanted} of {name} (available: {', '.join(map(str, numbers))})"
-            )
-        return self._read(name, wanted)
+        available = ", ".join(map(str, numbers))
+        if number is None:
+            for candidate in reversed(numbers):
+                if (version := self._read(name, candidate)).copy_of is None:
+                    return version
+            raise VersionNotFound(f"the vault has only study copies of {name}: name a version ({available})")
+        if number not in numbers:
+            raise VersionNotFound(f"the vault has no version {number} of {name} (available: {available})")
+        return self._read(name, number)
 
     def find(self, name: str, root: Digest) -> Version | None:
         """The version with this fingerprint; None if there is none. Ignores damaged versions."""
@@ -156,6 +164,15 @@ class Records:
         marker = self._folder / name / "last"
         return int(marker.read_text()) if marker.exists() else 0
 
+    def was_removed(self, name: str, root: Digest, number: int) -> bool:
+        """Whether the version with this fingerprint, and this number on the ledger, was deleted from this vault."""
+        return (self._folder / name / f"{root.hex()}.removed").exists() or number <= self._last_unidentified(name)
+
+    def _last_unidentified(self, name: str) -> int:
+        """The highest number that may have been deleted without its fingerprint: if damaged, or before 0.6.0."""
+        marker = self._folder / name / "unidentified"
+        return int(marker.read_text()) if marker.exists() else self.last_at_removal(name)
+
     def keep(self, version: Version) -> None:
         """Write or replace a version's record. Raises `OSError`."""
         base = self._folder / version.name / f"{version.number:06}"
@@ -172,6 +189,12 @@ class Records:
     def forget(self, version: Version | Damage) -> None:
         """Delete a version's record. Its number is not used again. Raises `OSError`."""
         folder = self._folder / version.name
+        unidentified = self._last_unidentified(version.name)
+        if isinstance(version, Version):
+            self._write(folder / f"{version.root.hex()}.removed", b"")
+        else:
+            unidentified = max(unidentified, version.number)
+        self._write(folder / "unidentified", str(unidentified).encode())
         last = self.next_number(version.name) - 1
         self._write(folder / "last", str(last).encode())
         if isinstance(version, Version):
@@ -276,6 +299,7 @@ def _from_json(owner: OrgId, name: str, number: int, content: dict[str, Any], di
         fingerprint=raw("fingerprint"),
         added_ms=int(content["added_ms"]),
         transaction=None if content["transaction"] is None else raw("transaction"),
+        copy_of=None if content.get("copy_of") is None else Digest(raw("copy_of")),
         received=None
         if received is None
         else Received(Digest(raw("fetch", received)), Digest(raw("basis", received)), str(received["operation"])),

@@ -4,6 +4,7 @@ Only a few chunks are in memory at a time, whatever the size of a data set. An i
 the next add deletes its chunks.
 """
 
+import hmac
 import io
 import os
 import secrets
@@ -23,11 +24,20 @@ from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
-from node.edge.vault.errors import Busy, DuplicateVersion, VaultError, VersionDamaged, VersionNotFound, VersionRetired
+from node.edge.vault.errors import (
+    Busy,
+    DataSetPaused,
+    DuplicateVersion,
+    VaultError,
+    VersionDamaged,
+    VersionNotFound,
+    VersionRetired,
+)
 from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
+from node.edge.vault.pauses import Pauses
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import SourceFile
@@ -75,6 +85,7 @@ class Vault:
         self._credentials = Credentials(folder, sealer, write)
         self.records = Records(folder / "sets", org, write, self.default_place)
         self.exclusions = ExclusionStore(folder, sealer, write)
+        self.pauses = Pauses(folder, write)
 
     @property
     def default_place(self) -> str:
@@ -176,11 +187,13 @@ class Vault:
         place: str | None = None,
         progress: Progress = lambda count: None,
         origin: bytes | None = None,
+        copy_of: Digest | None = None,
     ) -> Version:
         """Encrypt and store a new version.
 
         `origin` says how a snapshot of changing data was made, and is stored encrypted. Such data may return to an
-        earlier state, so only the newest version counts as a duplicate, and then gets this origin.
+        earlier state, so only the newest version counts as a duplicate, and then gets this origin. `copy_of` makes
+        a study copy, which neither is nor has a duplicate.
 
         Raises `DuplicateVersion` if a version has exactly the same data, `SourceRefused`, `VaultError`, `OSError`.
         """
@@ -195,7 +208,7 @@ class Vault:
                 # Other versions may depend on the stored credentials, so a typo must not replace them.
                 chunks.check_writable()
                 self._credentials.keep(url)
-            return self._add(source, name, label, purpose, now_ms, chunks, progress, origin)
+            return self._add(source, name, label, purpose, now_ms, chunks, progress, origin, copy_of)
 
     def _add(
         self,
@@ -207,6 +220,7 @@ class Vault:
         chunks: ChunkStorage,
         progress: Progress,
         origin: bytes | None,
+        copy_of: Digest | None,
     ) -> Version:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
@@ -217,7 +231,8 @@ class Vault:
         writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
         try:
             fingerprint = writer.write(source, progress)
-            self._reject_duplicate(name, fingerprint, origin)
+            if copy_of is None:
+                self._reject_duplicate(name, fingerprint, origin)
             writer.finish(source.files)
             version = Version(
                 owner=self._org,
@@ -237,6 +252,7 @@ class Vault:
                 fingerprint=fingerprint,
                 added_ms=now_ms,
                 transaction=None,
+                copy_of=copy_of,
             )
             self._keep_origin(version, origin)
             self.records.keep(version)
@@ -258,7 +274,7 @@ class Vault:
         return version
 
     def _reject_duplicate(self, name: str, fingerprint: bytes, origin: bytes | None) -> None:
-        versions = self.records.look(name)[0]
+        versions = [version for version in self.records.look(name)[0] if version.copy_of is None]
         for existing in versions if origin is None else versions[-1:]:
             if existing.fingerprint == fingerprint and self.exclusions.retired_by(existing.root) is None:
                 self._keep_origin(existing, origin)
@@ -315,9 +331,19 @@ class Vault:
         return self._reader(version).files()
 
     def require_usable(self, version: Version) -> None:
-        """Raise `VersionRetired` if persons were excluded from the version."""
+        """Raise `VersionRetired` if persons were excluded from the version, and `DataSetPaused` if some may be."""
         if (successor := self.exclusions.retired_by(version.root)) is not None:
             raise VersionRetired(version.name, version.number, successor)
+        if version.received is None and (why := self.pauses.why_paused(version.name)):
+            raise DataSetPaused(why)
+
+    def is_paused(self, root: Digest) -> bool:
+        """Whether the version with this fingerprint belongs to a paused data set."""
+        return any(self.records.find(name, root) for name in self.pauses.names())
+
+    def keyed_digest(self, purpose: bytes, content: bytes) -> bytes:
+        """An HMAC that only this vault and its backups can compute. Raises `OSError`."""
+        return hmac.digest(hmac.digest(self._secret(), purpose, "sha256"), content, "sha256")
 
     def open(self, version: Version) -> BinaryIO:
         """Like `inspect`, for using the data. Raises `VersionRetired` too."""

@@ -70,6 +70,8 @@ class ConsentGate:
             return None
         if any(map(self.rows.retired_by, self._approvals_read_by(job))):
             return Stop("this member no longer uses the data that it approved for it", is_reported=True)
+        for why in filter(None, map(self.rows.why_paused, self._approvals_read_by(job))):
+            return Stop(why, is_reported=False)
         if any(map(self.rows.is_deleted, self._approvals_read_by(job))):
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
         program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program

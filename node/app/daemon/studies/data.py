@@ -95,7 +95,7 @@ class StudyData:
             return inconsistent
         if violations := self._egress.study_violations(plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
-        if self.is_paused(study):
+        if self.is_paused(study) or self._rows.why_paused(study.id):
             return PAUSED
         approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
         if approval is None:

@@ -19,8 +19,9 @@ from node.app.folder.exclusions import is_rewritten, sha256_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import StudyChoices, StudyRecords
+from node.app.folder.successors import data_set_of, export_of, successor_of
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import OrgId
 from node.edge.vault import Vault, VaultError, Version
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -52,12 +53,18 @@ class Resumptions:
                 raise OperatorRefusal(str(error)) from error
 
     async def _run(self, study: StudyView, options: StudyOptions, sign_off: SignOff | None) -> StudyReview:
-        approval, name = study.approval_of(self.org), self.rows.retired_by(study.id)
-        if approval is None or name is None:
+        approval = study.approval_of(self.org)
+        if approval is None or self.rows.retired_by(study.id) is None:
             raise OperatorRefusal("the study is no longer paused")
-        self._require_possible(study, options, name)
         before = await asyncio.to_thread(self.data.choices, study)
-        selection, sha256, notes = await asyncio.to_thread(self._successor, study, approval.data, name, before)
+        earlier = await asyncio.to_thread(read_selection, self.folder.approvals, study.id, approval.data)
+        name = await asyncio.to_thread(data_set_of, self.vault(), earlier, before.sha256)
+        self._require_possible(study, options, name)
+        version = await asyncio.to_thread(self._successor, study, name, before)
+        sha256 = await asyncio.to_thread(sha256_of, self.vault(), version)
+        hints = () if earlier is None else earlier.read_as
+        selection = SelectedDataSet(version.data, version.number, version.root, read_as=hints)
+        notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]
         if study.privacy is not None:
             await self.rows.require_not_rewritten(selection)
         choices = replace(before, sha256=sha256)
@@ -124,38 +131,23 @@ class Resumptions:
                     "member's refusal; approve the study after that"
                 )
 
-    def _successor(
-        self, study: StudyView, approved: Digest, name: str, before: StudyChoices
-    ) -> tuple[SelectedDataSet, Digest, list[str]]:
-        """The study's own table without the persons if that is in the vault, or else the latest version. Blocking."""
+    def _successor(self, study: StudyView, name: str, before: StudyChoices) -> Version:
+        """The study's own table without the excluded persons. Blocking."""
         vault = self.vault()
-        exclusions = vault.exclusions.read(name)
-        successor = exclusions.successor_of(before.sha256)
-        exact: Version | None = (
-            None if successor is None or successor.root is None else vault.records.find(name, successor.root)
-        )
-        if exact is not None and study.privacy is not None and is_rewritten(vault, exact):
-            exact = None
-        is_exact = exact is not None and vault.exclusions.retired_by(exact.root) is None
-        version = exact if exact is not None and is_exact else vault.records.version(name)
-        vault.require_usable(version)
-        if _sheets(before.read_as) != _sheets(exclusions.read_as):
+        id_ = study.id.hex()[:8]
+        version = successor_of(vault, name, before.sha256)
+        if version is None:
             raise OperatorRefusal(
-                f"the study reads another sheet than the exclusion did; amend study {study.id.hex()[:8]}"
+                f"no version of {name} has the approved rows without the excluded persons. If the approved version is "
+                f"still in the vault, run lepton data exclude {name} with their ids. To use other rows, run: lepton "
+                f"study amend {id_}"
             )
-        notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]
-        if not is_exact and study.privacy is None:
-            notes.append(
-                "WARNING: that version also has other changes than the exclusion. Comparing results reveals the sums "
-                "of all rows that differ, and their values if they are few"
-            )
-        earlier = read_selection(self.folder.approvals, study.id, approved)
-        read_as = () if earlier is None else earlier.read_as
-        return (
-            SelectedDataSet(version.data, version.number, version.root, read_as=read_as),
-            sha256_of(vault, version),
-            notes,
-        )
+        vault.require_usable(version)
+        if _sheets(before.read_as) != _sheets(vault.exclusions.read(name).read_as):
+            raise OperatorRefusal(f"the study reads another sheet than the exclusion did; amend study {id_}")
+        if study.privacy is not None and is_rewritten(vault, version):
+            return export_of(vault, version) or version
+        return version
 
 
 def _sheets(read_as: tuple[str, ...]) -> list[str]:

@@ -1,0 +1,100 @@
+"""After an opt-out, a study resumes on exactly its approved rows, less the excluded persons."""
+
+import pytest
+
+from node.api import DaemonRefused
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
+from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, ids_in, owner, start_on_data_set, table
+from tests.tools.sharing import add_rows, held_vault
+from tests.tools.study_cluster import rows_of, study_cluster
+
+pytestmark = pytest.mark.slow
+
+REFRESHED = table(rows=rows_of("m3"))
+"""Has the persons 35 to 39 too."""
+
+
+async def test_a_study_resumes_on_its_own_data_set(tmp_path):
+    async with study_cluster(2) as bench, owner(bench.cluster["m2"]) as member:
+        await add_rows(bench.cluster, "m2/other", table(), tmp_path)
+        study = await start_on_data_set(bench, tmp_path)
+        await member.data.exclude("other", column="id", ids=[0])
+        with pytest.raises(DaemonRefused, match="run lepton data exclude rows"):
+            await member.studies.approve(study)
+        await member.data.exclude("rows", column="id", ids=range(10))
+        await member.data.exclude("other", column="id", ids=[1])
+
+        await member.studies.approve(study)
+
+        await assert_results_lack(bench, range(10))
+        await member.data.exclude("rows", column="id", ids=[30])
+        assert (await member.studies.get(study))["paused"]
+
+
+async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_path):
+    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        (m2.folder.root / "own.csv").write_text(table())
+        study = (await bench.propose()).hex()
+        await bench.approve("m1")
+        await bench.approve("m2", "own.csv")
+        for data in (DATA, "m2/other"):
+            await add_rows(bench.cluster, data, table(), tmp_path)
+        await member.data.exclude("rows", column="id", ids=[1])
+        await member.data.exclude("other", column="id", ids=[2])
+
+        with pytest.raises(DaemonRefused, match="different exclusions"):
+            await member.studies.approve(study)
+        await member.data.exclude("rows", column="id", ids=[2])
+        await member.studies.approve(study)
+
+        await assert_results_lack(bench, (1, 2))
+
+
+async def test_a_study_on_an_earlier_version_gains_no_rows(tmp_path):
+    async with study_cluster(2) as bench, owner(bench.cluster["m2"]) as member:
+        study = await start_on_data_set(bench, tmp_path)
+        await add_rows(bench.cluster, DATA, REFRESHED, tmp_path)
+        excluded = []
+
+        for persons in ([39], [7], [8, 38, 9]):
+            for person in persons:
+                await member.data.exclude("rows", column="id", ids=[person])
+            if not excluded:
+                await member.data.remove("rows", version=1)
+            excluded += persons
+            assert (await member.studies.get(study))["paused"]
+            await member.studies.approve(study)
+            await assert_results_lack(bench, excluded)
+
+        await bench.propose(amends=bytes.fromhex(study))
+        await bench.approve("m1", "")
+        await bench.approve("m2", "")
+        await assert_results_lack(bench, excluded)
+        await member.data.exclude("rows", column="id", ids=[10])
+        await member.studies.approve(bench.id.hex())
+        await assert_results_lack(bench, [*excluded, 10])
+        assert (await member.status())["paused_data"] == {}
+
+
+async def test_a_study_copy_is_never_the_latest_version(tmp_path):
+    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        study = await start_on_data_set(bench, tmp_path)
+        (file := tmp_path / "rows.csv").write_text(REFRESHED)
+        await member.data.add(file, "rows", **DESCRIPTION)
+
+        for _ in range(2):
+            assert (await member.data.exclude("rows", column="id", ids=[7])).version == 3
+
+        assert held_vault(m2).records.numbers("rows") == [1, 2, 3, 4]
+        assert ids_in(m2) == {f"{id_:03}" for id_ in range(40)} - {"007"}
+        assert (await member.data.show("rows"))["version"] == 3
+        assert (await member.data.extract("rows", tmp_path / "out")).version == 3
+        assert [(await member.data.remove("rows")).version for _ in range(3)] == [3, 2, 1]
+        await member.studies.approve(study)
+        await member.data.exclude("rows", column="id", ids=[8])
+        await member.studies.approve(study)
+        await assert_results_lack(bench, (7, 8))
+        assert len(list(sharing.versions(view(m2.up.store.state, sharing.NAME), DATA))) == 3
+        with pytest.raises(DaemonRefused, match="no registered version"):
+            await member.studies.approve((await bench.propose()).hex(), data_set="rows")
