@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import tempfile
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -88,11 +89,12 @@ class Desk:
     async def used(self) -> Any:
         self.end_block()
         member: Any = self
-        approvals = Approvals(
-            OrgId("bob"), Folder(Path()), self.bench.state, member, member, lambda: member, SimpleNamespace()
-        )
         job: Any = plain_job()
-        (used,) = (await approvals.with_data_set(job, "ada/rows", b"")).approve.used
+        with tempfile.TemporaryDirectory() as root:
+            approvals = Approvals(
+                OrgId("bob"), Folder(Path(root)), self.bench.state, member, member, lambda: member, SimpleNamespace()
+            )
+            (used,) = (await approvals.with_data_set(job, "ada/rows", b"")).approve.used
         return used.basis
 
 
