@@ -16,7 +16,6 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import copies_of
-from node.app.folder.formats import raise_folder_format
 from node.app.folder.lost_exclusions import (
     EXCLUDED,
     RecordedExclusion,
@@ -26,8 +25,10 @@ from node.app.folder.lost_exclusions import (
     ids_digest,
     lost_exclusions,
 )
-from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import WithdrawalFiles
+from node.app.folder.permits.stops import withdraw
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder, read_settings
+from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.common.units import counted
@@ -269,11 +270,12 @@ def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
 
 def _stop_uses(vault: Vault, folder: Folder, name: str, survey: _Survey, uses: Iterable[Use]) -> None:
     # An earlier release would ignore the exclusion.
-    raise_folder_format(folder)
+    journal_of(folder).create()
     for fingerprint in survey.retired - retire(vault, folder, name, survey.exclusions, survey.tables):
         vault.exclusions.retire(fingerprint, name)
     for withdrawal in filter(None, (use.withdrawal for use in uses)):
-        WithdrawalFiles(folder).add(withdrawal)
+        with stored_ledger(folder) as state:
+            withdraw(folder, read_settings(folder.root).org_id, state, withdrawal)
 
 
 def _add(vault: Vault, folder: Folder, latest: Version, matches: Matches) -> Version:

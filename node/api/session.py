@@ -3,7 +3,7 @@
 import asyncio
 import warnings
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
@@ -154,15 +154,19 @@ class Session:
         from node.app.daemon.decisions.calls import drop_taken_back
         from node.app.folder.audit_facts import Facts
         from node.app.folder.first_approvals import FirstApprovals
-        from node.edge.storage import SqliteReader
+        from node.app.folder.permits.stops import withdraw
+        from node.app.folder.stored_ledger import stored_ledger
         from node.ledger.memory import MemoryState
 
-        folder, call = Folder(self.folder), (withdrawal.contract, withdrawal.method, withdrawal.payload)
-        WithdrawalFiles(folder).add(withdrawal)
-        drop_taken_back(FirstApprovals(folder), withdrawal)
-        event, fields = Facts(self.settings.org_id, folder, MemoryState()).call(*call)
-        with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
-            event, fields = Facts(self.settings.org_id, folder, state).call(*call)
+        folder, org = Folder(self.folder), self.settings.org_id
+        with ExitStack() as stack:
+            try:
+                state = stack.enter_context(stored_ledger(folder))
+            except OSError:
+                state = MemoryState()
+            withdraw(folder, org, state, withdrawal)
+            drop_taken_back(FirstApprovals(folder), withdrawal)
+            event, fields = Facts(org, folder, state).call(withdrawal.contract, withdrawal.method, withdrawal.payload)
         await self.record(event, **fields, note="stored for the daemon to send")
 
     async def record(self, event: str, **fields: Any) -> None:

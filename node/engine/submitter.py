@@ -56,6 +56,7 @@ class Submitter:
         log: Callable[[str], None],
         last: int,
         keep: Callable[[int], None],
+        record: Callable[[Sequence[TransactionBody]], None] = lambda _bodies: None,
     ) -> None:
         """Create a submitter.
 
@@ -64,6 +65,7 @@ class Submitter:
         - `hand_in` submits transactions, and returns a refusal or None for each.
         - `find` returns a committed transaction's record, and `is_waiting` whether a transaction is still pending.
         - `keep` persists the last used nonce. `last` is the value persisted before this start, or 0.
+        - `record` gets all transactions before they are signed, and may raise `SubmissionRefused`.
         """
         self._org = org
         self._chain = chain
@@ -74,6 +76,7 @@ class Submitter:
         self._head_time_ms = head_time_ms
         self._hand_in = hand_in
         self._keep = keep
+        self._record = record
         self._find = find
         self._is_waiting = is_waiting
         self._log = log
@@ -121,6 +124,7 @@ class Submitter:
         """
         signer = self._signer()
         bodies = self._bodies(calls)
+        self._record(bodies)
         outcomes = await self._offer(signer, bodies)
         again = [index for index, outcome in enumerate(outcomes) if isinstance(outcome, SubmissionRefused)]
         # Retry only if a block has changed the node key in the meantime.

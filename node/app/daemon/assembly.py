@@ -8,10 +8,12 @@ from functools import partial
 
 from node.analytics.spec.recipe import STATISTICS
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
+from node.app.daemon.consent.data_exits import DataExits
 from node.app.daemon.consent.delivery import Withdrawals
+from node.app.daemon.consent.exits import Exits, declared_exits
+from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.gate import ConsentGate
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.returned import BaselineCheck
+from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.gate import DecisionGate
@@ -80,11 +82,10 @@ class MemberNode(LedgerNode):
     tasks: TaskEngine
 
     def _assemble_capabilities(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
-        self._withdrawal_files = WithdrawalFiles(self._folder)
-        # Whatever uses this member's data checks its permissions in this state.
-        self._pending = PendingState(self.org, self.chain, self.store.state, self._withdrawal_files)
-        self._baseline = BaselineCheck(self._folder, self._pending)
-        self._transactions.observers.append(self._baseline.note)
+        stale = partial(is_stale, self.engine.replica)
+        self._follower = LedgerFollower(self.org, self.journal, self._pending, clock, stale)
+        self._data_exits = DataExits(self.gate, self._pending)
+        self._task_exits = TaskExits(self.gate, self._pending)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
         self._assemble_work(clock, entropy, members)
@@ -101,6 +102,7 @@ class MemberNode(LedgerNode):
                 write=write_private,
                 vault=self._vault,
                 data_key_of=members.data_key,
+                may_seal=self._data_exits.may_seal,
                 data_private_keys=lambda: self._keys.data,
                 submit=self.submitter.tell,
                 log=lambda text: self._log.info("transfer", note=text),
@@ -113,9 +115,8 @@ class MemberNode(LedgerNode):
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
         rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault, self.auditor.on_job)
-        stale = partial(is_stale, self.engine.replica)
         self._gate = ConsentGate(
-            self.org, self._pending, rows, Programs(self._folder), stale, self._baseline.why_paused
+            self.org, self._pending, rows, Programs(self._folder), self._task_exits, self._follower.is_catching_up
         )
         learner = learner_of(
             self._folder,
@@ -223,6 +224,7 @@ class MemberNode(LedgerNode):
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
             ExclusionWatch(self.org, self._folder, self.store.state, self._vault),
+            self._follower,
             withdrawals,
             self._assemble_decisions(withdrawals),
             upkeep,
@@ -239,9 +241,14 @@ class MemberNode(LedgerNode):
             self.tasks,
             self.monitor,
         ]
+        exits = Exits(declared_exits(self._data_exits, self._task_exits), self._gate.why_paused)
         for capability in self.capabilities:
-            served, is_guarded = capability.served(), capability in (self.transfers, self.tasks, job_files)
-            self.exchange.register(self._gate.guard(served) if is_guarded else served)
+            served = capability.served()
+            if capability is job_files:
+                served = self._gate.guard(served)
+            elif capability is not self.training:
+                served = exits.guard(served)
+            self.exchange.register(served)
         status = StatusReader(
             self.org,
             self._genesis.body.name,
@@ -275,7 +282,9 @@ class MemberNode(LedgerNode):
             # A backup may have first approvals that were refused since.
             why = "the member was restored, or no longer needs two people"
             self._sign_off.first_approvals.drop(lambda _: True, why, by_daemon=True)
-        self._decisions = DecisionGate(self.org, self._pending, self._sign_off, self._transactions, withdrawals)
+        self._decisions = DecisionGate(
+            self.org, self._pending, self.journal, self._sign_off, self._transactions, withdrawals
+        )
         return self._decisions
 
     def _assemble_consent(self, clock: Clock, learner: ProcessLearner) -> tuple[Withdrawals, ConsentUpkeep]:
@@ -288,8 +297,9 @@ class MemberNode(LedgerNode):
             return len(members.keys.keys() & {self.org, *self.transport.connected()}) >= members.quorum
 
         withdrawals = Withdrawals(
-            self._withdrawal_files,
+            WithdrawalFiles(self._folder),
             self._pending,
+            self._recorder,
             self._transactions,
             clock,
             has_quorum=has_quorum,
@@ -335,7 +345,7 @@ class MemberNode(LedgerNode):
                 folder=self._folder.tasks,
                 submit=submit,
                 why_not_allowed=program_rule(self._folder, self.store.state),
-                data=OwnDataSets(rows, self._pending, self.auditor.on_task),
+                data=OwnDataSets(rows, self._pending, self._task_exits, self.auditor.on_task),
                 why_stopped=self._gate.why_not_task,
                 leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),

@@ -13,9 +13,8 @@ from node.app.daemon.decisions.calls import data_decision, titled
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, changes_rows, commit_data, keep
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
 from node.app.folder.exclusions import zeroed_hints
-from node.app.folder.formats import raise_folder_format
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.settings import Folder
@@ -117,7 +116,6 @@ class Approvals:
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
                 raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
             committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
-            await self._mark_folder(hints)
             await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
             await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
         charge = charge_summary(self._state, job, "", self._org)
@@ -159,7 +157,6 @@ class Approvals:
                 grant = next((each.basis for each in used if each.basis), b"")
                 sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints)
                 statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
-                await self._mark_folder(hints)
                 await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
@@ -331,10 +328,6 @@ class Approvals:
         if not runs_program:
             await sign_off((*statistics.reading, *notes))
         return replace(statistics, notes=notes)
-
-    async def _mark_folder(self, hints: Hints) -> None:
-        if changes_rows(hints.read_as):
-            await asyncio.to_thread(raise_folder_format, self._folder)
 
     def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
         device = [f"this job trains on {statistics.device}"] if statistics.device else []

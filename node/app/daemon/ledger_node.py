@@ -10,6 +10,9 @@ from functools import partial
 import structlog
 
 from node.app.daemon.auditor import Auditor
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.pinned_keys import PinnedKeys
+from node.app.daemon.consent.recorder import Recorder
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.key_reload import Renewal
@@ -20,8 +23,11 @@ from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
 from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
+from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.study_records import StudyRecords
+from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
@@ -85,6 +91,7 @@ class LedgerNode(ABC):
         self.org = settings.org_id
         self.chain = chain_id(genesis.body)
         self._folder = folder
+        self.journal = journal_of(folder)
         self._keys = keys
         self._genesis = genesis
         self._make_transport = make_transport
@@ -124,6 +131,8 @@ class LedgerNode(ABC):
             delete_sums_logs(self._folder.inputs)
         self.store = await SqliteStore.open(self._folder.ledger, self.chain, genesis_writes(self._genesis))
         self._stack.push_async_callback(self.store.close)
+        # An upgraded folder imports its consent here, before the transport brings any block.
+        self.journal.create()
         self._assemble(vote_log)
         await self.renewal.keep_card()
         self.renewal.warn()
@@ -133,7 +142,12 @@ class LedgerNode(ABC):
 
     def _assemble(self, vote_log: FileVoteLog) -> None:
         clock, entropy = self._clock, SystemEntropy()
-        members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root))
+        self._pinned = PinnedKeys(self.org, self._keys, self.journal, self.store, clock)
+        # The oldest data key, so that the digests of releases outlast a rotation.
+        self.gate = Gate(self.org, self.journal, clock, self._pinned.shown_key, secret=self._keys.data[-1])
+        self._pending = PendingState(self.org, self.chain, self.store.state, WithdrawalFiles(self._folder))
+        self._recorder = Recorder(self.org, self._folder, self._pending, clock)
+        members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root), self._pinned)
         replica = Replica(
             org=self.org,
             genesis=self._genesis,
@@ -147,7 +161,8 @@ class LedgerNode(ABC):
             halt_at=read_halt(self._folder.halt),
             cel_version=installed_cel_version(),
         )
-        self._members, self._epoch = members, members.epoch
+        self._members = members
+        self._links = self._allowed_links()
         self._assemble_network(clock, members)
         self._assemble_consensus(clock, replica, vote_log)
         self._assemble_sync(clock)
@@ -211,6 +226,7 @@ class LedgerNode(ABC):
             log=lambda text: self._log.warning("submitting", note=text),
             last=last_nonce.value,
             keep=last_nonce.keep,
+            record=self._recorder.record,
         )
         self.auditor = Auditor(
             Facts(self.org, self._folder, self.store.state),
@@ -279,9 +295,14 @@ class LedgerNode(ABC):
         self.exchange.changed()
 
     def _recheck(self) -> None:
-        if (epoch := self._members.epoch) != self._epoch:
-            self._epoch = epoch
+        self._pinned.refresh()
+        if (links := self._allowed_links()) != self._links:
+            self._links = links
             self.transport.recheck()
+
+    def _allowed_links(self) -> dict[OrgId, tuple[object, object]]:
+        """Compared in place of the ledger's epoch, which a forged state could leave unchanged."""
+        return {org: (self._members.certificates(org), self._members.addresses(org)) for org in self._members.orgs()}
 
     def _is_behind(self) -> bool:
         return self.engine.replica.is_behind(1)

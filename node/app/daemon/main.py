@@ -19,7 +19,7 @@ from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.join_port import join_port
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.daemon.wiring import Wiring
-from node.app.folder.formats import record_folder_format, require_supported_formats
+from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.retirement import RetiredChain
@@ -80,7 +80,6 @@ def run_daemon(
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)
         RetiredChain(folder, chain_id(genesis.body)).require_active()
-        record_folder_format(folder)
         uvloop.run(_run(folder, settings, keys, genesis, services))
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from functools import lru_cache
 
+from node.app.daemon.consent.pinned_keys import PinnedKeys
 from node.base.addresses import is_address
 from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey
@@ -17,15 +18,14 @@ CERTIFICATES_CACHED_MAX = 1_024
 class LedgerMembers:
     """Implements `Members`. Reads the membership contract's state at every call."""
 
-    def __init__(self, state: StateReader, peers: Mapping[OrgId, Card]) -> None:
-        """`peers` are newer cards stored by the operator, for peers that moved while this member was offline."""
+    def __init__(self, state: StateReader, peers: Mapping[OrgId, Card], pinned: PinnedKeys | None = None) -> None:
+        """`peers` are newer cards stored by the operator, for peers that moved while this member was offline.
+
+        Without `pinned`, the ledger's word is enough, which suits only diagnostics.
+        """
+        self._pinned = pinned
         self._view = view(state, membership.NAME)
         self._peers = peers
-
-    @property
-    def epoch(self) -> int:
-        """A counter that increases whenever this class's results may have changed."""
-        return membership.epoch(self._view)
 
     def certificates(self, org: OrgId) -> tuple[bytes, ...]:
         """The TLS certificates (DER) under which the organisation may connect now, newest first."""
@@ -33,7 +33,9 @@ class LedgerMembers:
             return ()
         stored = self._stored_card(org)
         newest = () if stored is None else (stored.body.tls_certificate,)
-        certificates = (*newest, *membership.certificates_of(self._view, org))
+        listed = membership.certificates_of(self._view, org)
+        signed = [der for der in listed if self._pinned is None or self._pinned.is_certificate(org, der)]
+        certificates = (*newest, *signed)
         return tuple(der for der in dict.fromkeys(certificates) if _is_usable(der, org))
 
     def addresses(self, org: OrgId) -> tuple[str, ...]:
@@ -50,7 +52,7 @@ class LedgerMembers:
         return tuple(org for org, status in membership.statuses(self._view) if status.state in connecting)
 
     def data_key(self, org: OrgId) -> PublicKey | None:
-        """The key to encrypt data for it; None if the key was revoked or the organisation may not connect.
+        """The key to encrypt data for it; None if it is revoked or unconfirmed, or the organisation may not connect.
 
         Without this check, an excluded organisation could still get data through another member that relays for it.
         """
@@ -58,6 +60,8 @@ class LedgerMembers:
         if card is None or not membership.may_connect(self._view, org):
             return None
         if membership.is_revoked(self._view, org, card.body.data_key):
+            return None
+        if self._pinned is not None and not self._pinned.is_data_key(org, card.body.data_key):
             return None
         return card.body.data_key
 

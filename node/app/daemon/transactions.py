@@ -1,8 +1,8 @@
 """Sends a call as a transaction, and reports its outcome to the operator and the log."""
 
 import asyncio
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 
 import structlog
@@ -26,8 +26,6 @@ class Transactions:
     engine: Engine
     submitter: Submitter
     auditor: Auditor
-    observers: list[Callable[[Sequence[tuple[str, str, bytes]]], None]] = field(default_factory=list)
-    """Each is shown the calls before they are signed."""
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         """Sign and send a transaction; with `wait_s`, wait for its block."""
@@ -39,15 +37,9 @@ class Transactions:
     async def submit_many(self, calls: Sequence[tuple[str, str, bytes]]) -> list[Digest | SubmissionRefused]:
         """Like `Submitter.submit_many`, for a person."""
         await self.auditor.on_batch(calls)
-        self._show(calls)
         return await self.submitter.submit_many(calls)
 
-    def _show(self, calls: Sequence[tuple[str, str, bytes]]) -> None:
-        for observer in self.observers:
-            observer(calls)
-
     async def _send(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
-        self._show([(contract, method, payload)])
         try:
             id_ = await self.submitter.submit(contract, method, payload)
         except SubmissionRefused as refused:

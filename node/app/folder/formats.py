@@ -5,23 +5,19 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from node.app.folder.settings import FIRST_FOLDER_TAG, FOLDER_TAG, HINTS_FOLDER_TAG, Folder
+from node.app.folder.settings import FOLDER_TAG, Folder
 from node.base.codec import DecodeError
 from node.edge.storage import (
-    PRIVATE_MODE,
     FileError,
     NewerFormat,
     SqliteReader,
     read_card,
     read_genesis_draft,
-    write_atomically,
 )
 from node.edge.storage.formats import check_protocol, check_tag
 from node.edge.storage.keys import KEYS_FOLDER, read_encrypted_key
 from node.edge.storage.votelog import check_vote_log_format
 from node.ledger import protocol
-
-_TAGS = (FIRST_FOLDER_TAG, HINTS_FOLDER_TAG, FOLDER_TAG)
 
 
 def newer_files(folder: Folder) -> Iterator[NewerFormat]:
@@ -47,18 +43,6 @@ def require_supported_formats(folder: Folder) -> None:
     """Raise `NewerFormat` if any file needs a newer release."""
     for error in newer_files(folder):
         raise error
-
-
-def record_folder_format(folder: Folder) -> None:
-    """Mark a supported folder with its format, which older releases check. Raises `OSError`."""
-    if not folder.format.exists() or folder.format.read_bytes() not in _TAGS:
-        write_atomically(folder.format, FIRST_FOLDER_TAG, mode=PRIVATE_MODE)
-
-
-def raise_folder_format(folder: Folder, tag: bytes = HINTS_FOLDER_TAG) -> None:
-    """Keep older releases out, before storing something that they would misread. Raises `OSError`."""
-    if not folder.format.exists() or folder.format.read_bytes() not in _TAGS[_TAGS.index(tag) :]:
-        write_atomically(folder.format, tag, mode=PRIVATE_MODE)
 
 
 def _check_ledger(path: Path) -> None:

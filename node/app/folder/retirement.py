@@ -15,9 +15,8 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from node.app.folder.formats import raise_folder_format
-from node.app.folder.settings import FOLDER_TAG, Folder, Settings, SettingsError, read_settings, write_settings
-from node.base.codec import decode, encode
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
 from node.base.types import Digest, Genesis, Height
 from node.edge.storage import (
     PRIVATE_MODE,
@@ -28,19 +27,8 @@ from node.edge.storage import (
     write_genesis_draft,
 )
 from node.edge.storage.files import sync_folder
-from node.ledger.refounding.baseline import Baseline
 
 NAME_DIGITS = 16
-
-
-def read_baseline(member: Folder) -> Baseline:
-    """Raises `OSError`, `DecodeError`."""
-    return decode(Baseline, member.baseline.read_bytes())
-
-
-def write_baseline(member: Folder, baseline: Baseline) -> None:
-    """Raises `OSError`."""
-    write_atomically(member.baseline, encode(baseline), mode=PRIVATE_MODE)
 
 
 class RetiredChain:
@@ -74,7 +62,7 @@ class RetiredChain:
 
     def retire(self) -> None:
         """Keep this release's daemon, and older ones, from running the chain."""
-        raise_folder_format(self._member, FOLDER_TAG)
+        journal_of(self._member).create()
         for folder in (self._member.retired, self.archive.root):
             make_private_folder(folder)
             sync_folder(folder.parent)

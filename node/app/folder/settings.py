@@ -29,7 +29,8 @@
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
     DIR/notifications/   what each destination has received
     DIR/retired/         the chains that this member has left in a refounding
-    DIR/baseline         what the retired ledger allowed with its data, if it has followed a successor
+    DIR/permits.sqlite   the journal: what this member has allowed, stopped and released
+    DIR/baseline         left by 0.5.0 if the member has followed a successor without trusting its state
     DIR/audit/           the audit trail: who did what, and each use of this member's data
 """
 
@@ -63,11 +64,7 @@ from node.edge.compute.settings import Compute
 from node.ml.accounting import DEFAULT_DELTA
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 3\n"
-"""The latest format. A folder gets it when it retires a chain."""
-HINTS_FOLDER_TAG = b"lepton folder 2\n"
-"""A folder gets this format with the first approval that has reading hints, such as `--missing`."""
-FIRST_FOLDER_TAG = b"lepton folder 1\n"
+FOLDER_TAG = b"lepton folder 4\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 
@@ -417,6 +414,7 @@ class Folder:
     notifications = _FolderPath("notifications")
     audit = _FolderPath("audit")
     retired = _FolderPath("retired")
+    permits = _FolderPath("permits.sqlite")
     baseline = _FolderPath("baseline")
 
 

@@ -14,6 +14,7 @@ from node.base.crypto import digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.files import sync_folder
 from node.ledger.audit import payload_of
+from node.ledger.contracts import rules
 
 PENDING: Final = "pending"
 """The code of an outcome whose call is in force at this member, but not on the ledger yet."""
@@ -43,6 +44,7 @@ _KINDS: Final = {
     ("privacy", "withhold-key"): _Kind("withholding of the key of {data} from {recipient}", _REPLICAS),
     ("replicas", "release"): _Kind("release of the replica of {data} at {holder}", "Its holder still stores it."),
     ("resources", "release"): _Kind("release of lease {lease}"),
+    ("rules", "upgrade"): _Kind("closing of access contract {rules.name}"),
     ("sharing", "unauthorize"): _Kind("revocation of {recipient}'s access to {data}", _REPLICAS),
     ("studies", "refuse"): _Kind("refusal of study {study}", _AMENDED),
     ("studies", "withdraw"): _Kind("withdrawal from study {study}", _SUMS),
@@ -70,6 +72,21 @@ class Withdrawal:
         short = {name: value.hex()[:8] if isinstance(value, bytes) else value for name, value in fields.items()}
         return _KINDS[self.contract, self.method].title.format(**short)
 
+    @property
+    def is_budget(self) -> bool:
+        """Whether it sets a privacy budget, which may also be higher than before."""
+        return self.method.endswith("-budget")
+
+    @property
+    def is_proposers(self) -> bool:
+        """Whether it ends a job for everyone, which only the job's proposer can."""
+        return self.contract == "training" and self.method in ("withdraw", "stop")
+
+    @property
+    def is_conditional(self) -> bool:
+        """Whether it says more than no, so that it must change nothing if the ledger reports a mistake."""
+        return self.is_budget or self.is_proposers or self.contract == "membership"
+
     def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""
         if not has_effect:
@@ -93,8 +110,18 @@ class Withdrawal:
 
 def withdrawal_of(contract: str, method: str, payload: bytes) -> Withdrawal | None:
     """The call as a `Withdrawal`; None if it is malformed or takes no consent back."""
-    is_withdrawal = (contract, method) in _KINDS and payload_of(contract, method, payload) is not None
-    return Withdrawal(contract, method, payload) if is_withdrawal else None
+    call = payload_of(contract, method, payload) if (contract, method) in _KINDS else None
+    if call is None:
+        return None
+    if isinstance(call, rules.Upgrade) and not (call.from_height == 0 and grants_nothing(call.rules)):
+        return None
+    return Withdrawal(contract, method, payload)
+
+
+def grants_nothing(rule_set: rules.RuleSet) -> bool:
+    """Whether an access contract allows no request at all."""
+    outcomes = [rule_set.otherwise.then, *(line.then for line in rule_set.lines)]
+    return not rule_set.data or rules.Outcome.ALLOW not in outcomes
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Protocol
 
 from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
 from node.app.folder.settings import Folder
@@ -12,21 +13,39 @@ from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
 from node.base.ports import StateReader
 from node.base.types import Digest
+from node.core.permits import Refusal
 from node.learning.program.catalog import builtin_programs
-from node.ledger.contracts import access, privacy, sharing
+from node.ledger.contracts import access, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
 from node.ml.ports import LearnerError
 
 
+class TaskGate(Protocol):
+    """What the member's journal says about tasks."""
+
+    def open(self, id_: Digest, data: str) -> Refusal | None:
+        """Record that a task reads a data set, unless it may not."""
+        ...
+
+    def has_budget(self, data: str) -> bool:
+        """Whether a person must review the results on a data set."""
+        ...
+
+
 class OwnDataSets:
     """Implements `DataSets`. Rows are decrypted only to memory."""
 
     def __init__(
-        self, rows: ApprovedRows, state: StateReader, record_use: Callable[[Digest, str, int], Awaitable[None]]
+        self,
+        rows: ApprovedRows,
+        state: StateReader,
+        gate: TaskGate,
+        record_use: Callable[[Digest, str, int], Awaitable[None]],
     ) -> None:
         self._record_use = record_use
+        self._gate = gate
         self._rows = rows
         self._state = state
 
@@ -35,6 +54,8 @@ class OwnDataSets:
         dataset = sharing.data_set(view(self._state, sharing.NAME), data)
         if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")
+        if refusal := self._gate.open(task, data):
+            raise LearnerError(refusal.value)
         await self._record_use(task, data, dataset.number)
         try:
             yield await self._rows.choose(key, SelectedDataSet(data, dataset.number, dataset.commitment))
@@ -42,7 +63,7 @@ class OwnDataSets:
             await self._rows.release(key)
 
     def has_budget(self, data: str) -> bool:
-        return privacy.budget(self._state, data) is not None
+        return self._gate.has_budget(data)
 
 
 def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:

@@ -63,7 +63,7 @@ class TaskDependencies:
     data: DataSets
     leaving: ReleasePolicy
     log: Callable[[str], None]
-    why_stopped: Callable[[Task], str | None] = lambda _task: None
+    why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
     """Returns why this member's consent no longer holds, for causes that are not on the ledger."""
 
 
@@ -328,7 +328,7 @@ class TaskEngine(Capability):
                 self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
-        if (why := self._parts.why_stopped(task)) is not None:
+        if (why := self._parts.why_stopped(id_, task)) is not None:
             return why
         if (unfit := self._capacity.why_not(task.terms.needs, is_own=task.owner == self._org)) is not None:
             self._unfit[id_.hex()] = unfit

@@ -20,17 +20,15 @@ class Permissions:
     state: StateReader
     now_ms: Callable[[], int]
     why_not_allowed: Callable[[Digest, Task], str | None]
-    why_stopped: Callable[[Task], str | None] = lambda _task: None
+    why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
 
     def why_not_granted(self, range_id: RangeId, task: Task) -> str | None:
         """Why the task's owner may not have results on the range's data set; None if it may, or if there is none."""
-        if (why := self.why_stopped(task)) is not None:
-            return why
         # A range on data has exactly one item.
         for source in task.terms.sources[range_id.start : range_id.start + 1]:
             if refusal := tasks.why_not_used(self.state, task, source, time_ms=self.now_ms()):
                 return refusal.reason
-        return None
+        return self.why_stopped(range_id.task, task)
 
     def why_not_sent(self, range_id: RangeId, task: Task, reviewed: Callable[[], Container[Digest]]) -> str | None:
         """Why a finished range may not be reported or served. `reviewed` returns the tasks whose results were held.
@@ -45,5 +43,5 @@ class Permissions:
     def why_not_run(self, range_id: RangeId, task: Task) -> str | None:
         """Why the range's items may not run here; None if they may."""
         if task.owner == self.org:
-            return self.why_stopped(task)
+            return self.why_stopped(range_id.task, task)
         return self.why_not_granted(range_id, task) or self.why_not_allowed(range_id.task, task)

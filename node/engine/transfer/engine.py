@@ -59,6 +59,8 @@ class TransferDependencies:
     write: WriteFile
     vault: Callable[[], Vault]
     data_key_of: DataKeyOf
+    may_seal: Callable[[access.Basis], bool]
+    """Whether this member's own permits let a grant's recipient have keys."""
     data_private_keys: Callable[[], Sequence[bytes]]
     submit: Submit
     log: Callable[[str], None]
@@ -85,6 +87,7 @@ class TransferEngine(Capability):
             Envelopes(parts.folder, parts.write),
             parts.vault,
             parts.data_key_of,
+            parts.may_seal,
             parts.submit,
             parts.log,
         )

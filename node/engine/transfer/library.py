@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from threading import Lock
 
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import ChunkStorage, Copies, Vault, VaultError, Version
 from node.ledger.contracts.sharing import DataSet
 
@@ -72,7 +72,7 @@ class Library:
         return self._vault().records.find(data.partition("/")[2], registered.commitment)
 
     def _find(self, data: str, registered: DataSet) -> StoredVersion | None:
-        if registered.owner == self._org:
+        if data_owner(data) == self._org:
             version = self.own(data, registered)
             if version is None:
                 return None

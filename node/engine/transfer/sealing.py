@@ -52,6 +52,7 @@ class Sealing:
         envelopes: Envelopes,
         vault: Callable[[], Vault],
         data_key_of: DataKeyOf,
+        may_seal: Callable[[Basis], bool],
         submit: Submit,
         log: Callable[[str], None],
     ) -> None:
@@ -63,6 +64,7 @@ class Sealing:
         self._envelopes = envelopes
         self._vault = vault
         self._data_key_of = data_key_of
+        self._may_seal = may_seal
         self._submit = submit
         self._log = log
         self._pending_until: dict[tuple[Digest, int], int] = {}
@@ -72,7 +74,7 @@ class Sealing:
         now_ms = self._clock.now().mono_ms
         self._pending_until = {key: until for key, until in self._pending_until.items() if until > now_ms}
         due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._pending_until]
-        # Skip keys that a budget withholds without marking them, so that they are sealed as soon as they are released.
+        # Skip withheld keys without marking them, so that they are sealed as soon as they are permitted.
         for basis_id, number in islice((key for key in due if not self._is_withheld(key[0])), CONCURRENT_MAX):
             # Wait until the transaction has expired: after that, it can no longer be included.
             self._pending_until[basis_id, number] = now_ms + VALID_MS
@@ -104,12 +106,16 @@ class Sealing:
 
     def _is_withheld(self, basis_id: Digest) -> bool:
         basis = access.basis(self._state, basis_id)
-        return basis is not None and privacy.why_key_withheld(self._state, basis.data, basis.recipient) is not None
+        if basis is None or not self._may_seal(basis):
+            return True
+        return privacy.why_key_withheld(self._state, basis.data, basis.recipient) is not None
 
     async def _seal(self, basis_id: Digest, number: int) -> None:
         time_ms = head(self._state).time_ms
         basis = access.basis(self._state, basis_id)
         if basis is None or access.download_refusal(self._state, basis, time_ms=time_ms) is not None:
+            return
+        if not self._may_seal(basis):
             return
         key = self._data_key_of(basis.recipient)
         registered = sharing.version(view(self._state, sharing.NAME), basis.data, number)

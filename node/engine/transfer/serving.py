@@ -1,4 +1,4 @@
-"""Serves datasets, keys and copies to the members that the ledger authorizes.
+"""Serves datasets, keys and copies to the members that the ledger authorizes. The daemon adds the owner's gate.
 
 Access is checked for every chunk, so a revocation or expiry ends a response immediately, also at members that store
 copies. All data is encrypted: those members learn only its size.

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
 from node.app.folder.approved_data import end_approvals
-from node.app.folder.retirement import NAME_DIGITS, RetiredChain, read_baseline, write_baseline
+from node.app.folder.retirement import NAME_DIGITS, RetiredChain
 from node.app.folder.settings import Folder
 from node.base.types import GENESIS_HEIGHT, Genesis, Height, OrgId, Predecessor, predecessor_of
 from node.edge.storage import read_genesis
@@ -13,7 +13,6 @@ from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.errors import RefoundingRefused
 from node.ledger.genesis import verify_genesis
-from node.ledger.refounding.baseline import baseline_of, differences
 from node.ledger.refounding.successor import is_majority
 from node.ledger.state import Readable
 
@@ -45,7 +44,6 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
         if old.body.digest != chain:
             retired.retire()
             end_approvals(folder.approvals)
-            _keep_baseline(folder, org)
             retired.choose(chain, signed=GENESIS_HEIGHT if has_never_voted else None)
             retired.switch(genesis, lambda: None)
 
@@ -53,13 +51,6 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
     result = Refounding("installed", founders, org in founders, (), predecessor.height, chain.hex(), lost, archive)
     question = f"Retire this chain for good, and follow chain {chain.hex()}, which {', '.join(founders)} founded?"
     return Step(result, perform, "" if is_chosen else question, risks)
-
-
-def _keep_baseline(folder: Folder, org: OrgId) -> None:
-    """Record what the ledger allows with this member's data, unless it fails the baseline of an earlier refounding."""
-    with own_ledger(folder) as ledger:
-        if ledger is not None and not (folder.baseline.exists() and differences(ledger, read_baseline(folder))):
-            write_baseline(folder, baseline_of(ledger, org))
 
 
 def _compare(

@@ -10,6 +10,7 @@ from typing import Any, Final
 import structlog
 
 from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.recorder import Recorder
 from node.app.daemon.transactions import Transactions
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.ports import Clock
@@ -43,6 +44,7 @@ class Withdrawals(Capability):
         self,
         files: WithdrawalFiles,
         pending: PendingState,
+        recorder: Recorder,
         transactions: Transactions,
         clock: Clock,
         *,
@@ -52,6 +54,7 @@ class Withdrawals(Capability):
     ) -> None:
         self._files = files
         self._pending = pending
+        self._recorder = recorder
         self._transactions = transactions
         self._clock = clock
         self._has_quorum = has_quorum
@@ -76,10 +79,10 @@ class Withdrawals(Capability):
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
         if self._pending.is_request_to_finish(withdrawal):
             return await self._transactions.submit(*call, wait_s)
-        has_effect = self._pending.has_effect(withdrawal)
+        ends_a_permit = self._recorder.ends_a_permit(withdrawal)
+        has_effect = ends_a_permit or self._pending.has_effect(withdrawal)
         # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
-        is_proposers = withdrawal.contract == "training" and withdrawal.method in ("withdraw", "stop")
-        if not (self._pending.is_valid(withdrawal) if is_proposers else has_effect) and self._has_quorum():
+        if not (self._pending.is_valid(withdrawal) if withdrawal.is_proposers else has_effect) and self._has_quorum():
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
             if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
                 return outcome
@@ -87,7 +90,7 @@ class Withdrawals(Capability):
         notes = withdrawal.pending_notes(has_effect=has_effect)
         try:
             # Not in a thread: nothing may be sent between the operator's call and this write.
-            self._files.add(withdrawal)
+            self._recorder.withdraw(withdrawal)
         except OSError as error:
             raise OperatorRefusal(f"cannot store the {withdrawal.title}: {error}; stop the daemon instead") from error
         self._pending.refresh()
@@ -97,7 +100,12 @@ class Withdrawals(Capability):
         left_s = wait_s or 0.0
         while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self._has_quorum():
             left_s -= QUORUM_WAIT_S
-        return delivery.outcome or Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)
+        if delivery.outcome is None:
+            return Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)
+        if not delivery.outcome.accepted and (ends_a_permit or withdrawal.is_budget):
+            reason = f"{delivery.outcome.reason} The {withdrawal.title} is in force at this member nevertheless."
+            return replace(delivery.outcome, reason=reason)
+        return delivery.outcome
 
     async def run(self) -> None:
         self._deliveries.clear()
@@ -113,7 +121,7 @@ class Withdrawals(Capability):
                 await _wait_for(self._wake, POLL_S)
 
     async def _deliver(self, withdrawal: Withdrawal, delivery: _Delivery) -> None:
-        async with self._budgets if withdrawal.method.endswith("-budget") else nullcontext():
+        async with self._budgets if withdrawal.is_budget else nullcontext():
             outcome = await self._include(withdrawal, delivery)
         tried, is_valid = set[Withdrawal](), self._pending.is_valid
         while calls := [call for call in self._pending.follow_ups(withdrawal) if call not in tried and is_valid(call)]:

@@ -9,6 +9,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.task_exits import TaskExits
 from node.app.folder.approved_data import ApprovedRows
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import versions_read
@@ -38,10 +39,9 @@ class ConsentGate:
     pending: PendingState
     rows: ApprovedRows
     programs: Programs
+    tasks: TaskExits
     is_stale: Callable[[], bool]
     """Whether the ledger may lack withdrawals that this member made before it was restored."""
-    why_looser: Callable[[], str | None]
-    """What the ledger allows beyond the one that this member retired in a refounding."""
 
     def why_paused(self) -> str | None:
         """Why this member acts on no consent at all, for its operator."""
@@ -50,7 +50,7 @@ class ConsentGate:
             return f"the withdrawal in {path} is damaged; repeat the command that made it, then delete the file"
         if self._is_leaving():
             return "this member is leaving the network"
-        return RESTORED if self.is_stale() else self.why_looser()
+        return RESTORED if self.is_stale() else None
 
     def guard(self, served: Iterable[Served[Any]]) -> list[Served[Any]]:
         """Make the handlers obey a pause and, if they read the pending state, the newest withdrawals."""
@@ -83,14 +83,15 @@ class ConsentGate:
             return Stop(why, is_reported=True)
         return None
 
-    def why_not_task(self, task: Task) -> str | None:
-        """Why this member runs and releases nothing for a task, whatever the grants. The reason may be published."""
+    def why_not_task(self, id_: Digest, task: Task) -> str | None:
+        """Why this member runs and releases nothing for a task. The reason may be published."""
         if self.why_paused() and (task.terms.sources or task.owner != self.org):
             return PAUSED
         for data in (source.data for source in task.terms.sources if data_owner(source.data) == self.org):
             if not all(self.rows.is_stored(data, root) for root in versions_read(self.pending, task, data)):
                 return f"{data}: A version that the task may read is not in its owner's vault, or no longer in use."
-        return None
+        refusal = self.tasks.why_not(id_, task)
+        return None if refusal is None else refusal.value
 
     def _is_leaving(self) -> bool:
         """From the operator's call until the ledger removes this member, which it does a few blocks after the call."""

@@ -143,9 +143,13 @@ class PendingState:
 
     def apply(self, overlay: Overlay, call: Withdrawal) -> bool:
         """Run a call of this member on an overlay of the committed state. Returns whether it is accepted."""
-        frame = self.frame()
-        body = TransactionBody(self._chain, self._org, 0, frame.time_ms, call.contract, call.method, call.payload)
+        time_ms = self.frame().time_ms
+        body = TransactionBody(self._chain, self._org, 0, time_ms, call.contract, call.method, call.payload)
+        return self.run(overlay, Transaction(body, Signature(bytes(64))))
+
+    def run(self, overlay: Overlay, transaction: Transaction) -> bool:
+        """Like `apply`, for a transaction whose id matters. Its signature is not checked."""
         try:
-            return run_transaction(overlay, CONTRACTS, frame, Transaction(body, Signature(bytes(64)))).accepted
+            return run_transaction(overlay, CONTRACTS, self.frame(), transaction).accepted
         except Unacceptable:
             return False

@@ -8,10 +8,11 @@ from typing import Any
 from node.app.folder.approved_data import SelectedDataSet
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision, FirstApprovals, Kind
-from node.app.folder.withdrawals import Withdrawal
+from node.app.folder.withdrawals import Withdrawal, grants_nothing
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
+from node.core.permits import Journal
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, agreements, privacy, sharing, studies, training
 from node.ledger.contracts.access.types import State
@@ -23,10 +24,10 @@ from node.ml.accounting import epsilon_of
 _Terms = tuple[tuple[str, str], ...]
 
 
-def decision_of(state: StateReader, contract: str, method: str, payload: bytes) -> Decision | None:
+def decision_of(state: StateReader, journal: Journal, contract: str, method: str, payload: bytes) -> Decision | None:
     """None if the call lets no data be used or leave."""
     call = payload_of(contract, method, payload)
-    if (described := _describe(state, method, call)) is None:
+    if (described := _describe(state, journal, method, call)) is None:
         return None
     kind, title, terms = described
     content = hashlib.sha256(f"{contract}.{method}.".encode() + payload).hexdigest()
@@ -102,7 +103,7 @@ def is_open(state: StateReader, org: OrgId, decision: Decision) -> bool:
     return is_proposed and job is not None and all(approval.org != org for approval in job.approvals)
 
 
-def _describe(state: StateReader, method: str, call: Any) -> tuple[Kind, str, _Terms] | None:
+def _describe(state: StateReader, journal: Journal, method: str, call: Any) -> tuple[Kind, str, _Terms] | None:
     match call:
         case training.Approve():
             job = training.job(view(state, training.CONTRACT), call.job)
@@ -131,9 +132,11 @@ def _describe(state: StateReader, method: str, call: Any) -> tuple[Kind, str, _T
         case privacy.RemoveBudget():
             return "budget", "removal of a privacy budget", (("data", call.data),)
         case privacy.SetBudget():
-            return _larger_budget(state, call, privacy.unit_of(state, call.data))
+            return _larger_budget(state, journal, call, None)
         case privacy.SetPersonBudget():
-            return _larger_budget(state, call.budget, call.unit)
+            return _larger_budget(state, journal, call.budget, call.unit)
+        case Upgrade() if call.from_height == 0 and grants_nothing(call.rules):
+            return None
         case Deploy() | Upgrade():
             terms = (("effect", "It grants requests without a person."), ("rules", repr(call.rules)))
             return "contract", f"access contract {call.rules.name}", terms
@@ -163,14 +166,22 @@ def _agreement(terms: agreements.Terms) -> _Terms:
     )
 
 
-def _larger_budget(state: StateReader, call: privacy.SetBudget, unit: str | None) -> tuple[Kind, str, _Terms] | None:
-    """A first budget, or a smaller one, only restricts."""
-    old = privacy.budget(state, call.data)
-    if old is None or (call.limit <= old.limit and unit == privacy.unit_of(state, call.data)):
+def _larger_budget(
+    state: StateReader, journal: Journal, call: privacy.SetBudget, unit: str | None
+) -> tuple[Kind, str, _Terms] | None:
+    """A first budget, or a smaller one, only restricts. Without `unit`, the budget keeps its own."""
+    if (own := journal.budget(call.data)) is not None:
+        old_limit, old_unit = own.limit or 0, own.unit
+    elif (shown := privacy.budget(state, call.data)) is not None:
+        old_limit, old_unit = shown.limit, privacy.unit_of(state, call.data)
+    else:
+        return None
+    unit = unit or old_unit
+    if call.limit <= old_limit and unit == old_unit:
         return None
     if not 1 <= call.limit <= privacy.LIMIT_MAX:
         # The ledger refuses it.
         return None
-    before, after = (f"ε = {epsilon_of(limit):.3g}" for limit in (old.limit, call.limit))
+    before, after = (f"ε = {epsilon_of(limit):.3g}" for limit in (old_limit, call.limit))
     terms = (("data", call.data), ("budget", f"{after} per {unit or 'row'} instead of {before}, at the default δ"))
     return "budget", "change of a privacy budget", terms

@@ -9,6 +9,7 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.decisions.calls import decision_of, drop_taken_back, is_open
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
+from node.app.folder.permits.store import JournalFile
 from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
 from node.app.folder.withdrawals import withdrawal_of
 from node.base.ports import StateReader
@@ -27,6 +28,7 @@ class DecisionGate(Capability):
 
     org: OrgId
     state: StateReader
+    journal: JournalFile
     sign_off: SignOff
     transactions: Transactions
     withdrawals: Withdrawals
@@ -72,7 +74,7 @@ class DecisionGate(Capability):
     def _hold(self, contract: str, method: str, payload: bytes) -> Outcome | None:
         """The outcome of a call that waits for a second person; None if it may be sent."""
         approvals = self.sign_off.first_approvals
-        if (decision := decision_of(self.state, contract, method, payload)) is not None:
+        if (decision := decision_of(self.state, self.journal.read(), contract, method, payload)) is not None:
             approvals.drop(lambda first: not self._is_open(first.decision), "it has ended", by_daemon=True)
             if self.sign_off.needs_two and not self._is_open(decision):
                 raise OperatorRefusal(f"{decision.title} does not wait for this member's approval")

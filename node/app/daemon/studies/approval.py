@@ -46,7 +46,6 @@ from node.app.folder.approved_terms import keep_terms
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.first_approvals import Decision
-from node.app.folder.formats import raise_folder_format
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
@@ -66,8 +65,6 @@ from node.operator import OperatorRefusal, StudyOptions
 from node.operator.study_shapes import StudyReview
 from node.programs.extra_files import digest_of
 
-_RECENT_HINTS = ("missing=", "real=", "excel-date=", "codes")
-"""Releases with folder format 1 reject these."""
 _VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
 _COLUMNS = TypeAdapter(tuple[str, ...])
 _CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
@@ -137,8 +134,6 @@ class StudyApprovals:
             if review["problems"]:
                 raise OperatorRefusal("\n".join(review["problems"]))
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
-            if chosen.choices.real or any(hint.startswith(_RECENT_HINTS) for hint in chosen.read_as):
-                await asyncio.to_thread(raise_folder_format, self._folder)
             await asyncio.to_thread(keep_terms, self._folder.approvals, study)
             await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
             if isinstance(chosen.selection, FileCommitment):

@@ -4,8 +4,9 @@ from node.base.types import Digest
 from node.ledger.contracts import agreements, rules, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.types import Ask
-from node.ledger.contracts.contract import Context
+from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.rules import AgreementFacts, Counts, DataFacts, Decision, Facts
+from node.ledger.state import Readable
 
 
 def ruling(context: Context, call: Ask) -> Decision | None:
@@ -17,7 +18,7 @@ def ruling(context: Context, call: Ask) -> Decision | None:
         requester=context.org,
         purpose=call.purpose,
         operation=call.operation.name.lower(),
-        data=_data(context, call.data),
+        data=data_facts(context.ledger, call.data),
         agreement=None if call.agreement is None else _agreement(context, call.agreement),
         now_ms=context.time_ms,
         counts=_counts(context, call.data),
@@ -25,8 +26,9 @@ def ruling(context: Context, call: Ask) -> Decision | None:
     return rules.decide(context.ledger, context.frame, call.data, facts)
 
 
-def _data(context: Context, data: str) -> DataFacts:
-    data_set = sharing.data_set(context.other(sharing.NAME), data)
+def data_facts(ledger: Readable, data: str) -> DataFacts:
+    """What conditions can read about a registered data set."""
+    data_set = sharing.data_set(View(ledger, sharing.NAME), data)
     assert data_set is not None, "asked for a data set that is registered"
     name, description = data.partition("/")[2], data_set.description
     if description is None:
@@ -45,14 +47,19 @@ def _data(context: Context, data: str) -> DataFacts:
 def _agreement(context: Context, id_: Digest) -> AgreementFacts:
     agreement = agreements.agreement(context.other(agreements.NAME), id_)
     assert agreement is not None, "asked on an agreement that is on the ledger"
-    terms = agreement.terms
+    refusal = agreements.why_not_in_force(agreement, time_ms=context.time_ms)
+    return agreement_facts(id_, agreement.terms, in_force=refusal is None)
+
+
+def agreement_facts(id_: Digest, terms: agreements.Terms, *, in_force: bool) -> AgreementFacts:
+    """What conditions can read about an agreement."""
     return AgreementFacts(
         id_,
         terms.title,
         terms.parties,
         terms.purposes,
         tuple(operation.name.lower() for operation in terms.operations),
-        agreements.why_not_in_force(agreement, time_ms=context.time_ms) is None,
+        in_force,
         terms.expires_ms,
     )
 

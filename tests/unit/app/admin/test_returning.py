@@ -4,11 +4,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from node.app.daemon.consent.returned import BaselineCheck
 
 from node.app.admin.refounding.following import plan_following
 from node.app.daemon.consent.gate import ConsentGate
 from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.returned import BaselineCheck
 from node.app.folder.approved_data import ApprovedRows, archive_selection
 from node.app.folder.commitments import SALT_BYTES, commit_data, keep
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles

@@ -14,7 +14,6 @@ import pytest
 from node.app.daemon.job_approval import Approvals
 from node.app.folder.approved_data import ApprovedRows, read_selection
 from node.app.folder.commitments import FileCommitment
-from node.app.folder.formats import record_folder_format, require_supported_formats
 from node.app.folder.program_files import job_outputs
 from node.app.folder.settings import Folder
 from node.base.codec import encode
@@ -338,23 +337,6 @@ async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_keeps_i
 
     assert older.read_as == ("matching=0.4",)
     assert read_selection(folder.approvals, JOB, ROOT).read_as == ("day-first",)
-
-
-@pytest.mark.parametrize(("read_as", "is_older"), [([], True), (["real=x=99"], True), (["missing=x=99"], False)])
-async def test_older_releases_refuse_only_approvals_that_they_would_misread(tmp_path, read_as, is_older):
-    desk, job, folder = Reviewer(), plain_job(), Folder(tmp_path)
-    job.terms.recipe = json.dumps(LOGISTIC).encode()
-    (tmp_path / "a.csv").write_text("a")
-    rows = ApprovedRows("bob", folder, desk.bench.state, None, None)
-    approvals = Approvals("bob", folder, desk.bench.state, desk, rows, lambda: desk, SimpleNamespace(bytes=os.urandom))
-
-    await approvals.with_file(job, "a.csv", read_as=read_as)
-    record_folder_format(folder)
-
-    require_supported_formats(folder)
-    assert folder.format.read_text() == f"lepton folder {1 if is_older else 2}\n"
-    # Releases without a format file need this key.
-    assert ("salt" in json.loads((folder.approvals / f"{JOB.hex()}.json").read_text())) == is_older
 
 
 class Mounter(Desk):

@@ -1,0 +1,99 @@
+"""Follows the ledger in the journal: records what has ended, counts fetches, and applies the owner's access rules."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
+from node.app.daemon.consent.pending import PendingState
+from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
+from node.app.folder.permits.endings import ended, missed_withdrawals
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.store import JournalFile
+from node.base.codec import decode
+from node.base.ports import Clock, Writes
+from node.base.types import Height, OrgId
+from node.core.permits import Entry, Kind, Name
+from node.engine.capability import Capability
+from node.engine.submitter import VALID_MS
+from node.ledger.contracts import access, agreements, privacy, rules
+from node.ledger.contracts.access.types import Fetched
+from node.ledger.contracts.contract import touches
+from node.ledger.system import head
+
+POLL_S: Final = 1.0
+
+
+class LedgerFollower(Capability):
+    """The only permits that it writes are grants that a stored rule allows, and budgets that restrict."""
+
+    def __init__(
+        self, org: OrgId, journal: JournalFile, pending: PendingState, clock: Clock, is_stale: Callable[[], bool]
+    ) -> None:
+        """`is_stale` says whether the ledger may lack what this member did before it was restored."""
+        self._org = org
+        self._journal = journal
+        self._pending = pending
+        self._clock = clock
+        self._is_stale = is_stale
+        self._started_ms = clock.now().wall_ms
+        self._is_restored = is_stale()
+        self._has_gap = True
+        """Whether the ledger may have blocks that the journal has not followed."""
+        self._followed: object = None
+
+    def is_catching_up(self) -> bool:
+        """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
+        self._is_restored |= self._is_stale()
+        if self._is_restored:
+            self._follow()
+        return self._is_restored
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        """Decide on new grants at once, so that each sees the counts of its own block."""
+        self._has_gap |= writes is None
+        if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME):
+            self._follow()
+        for key, value in () if writes is None or self._is_restored else writes.state:
+            if key.startswith(FETCH_PREFIX) and value is not None:
+                self._write(partial(_counted_fetch, key, decode(Fetched, value)))
+
+    async def run(self) -> None:
+        """Polls, because commands confirm permits, and rules read the clock."""
+        while True:
+            self._follow()
+            await asyncio.sleep(POLL_S)
+
+    def _follow(self) -> None:
+        if self._is_stale():
+            return
+        self._pending.refresh()
+        if self._has_gap or self._is_restored:
+            self._write(missed_withdrawals)
+            self._write(missed_counts)
+        if self._is_restored or self._followed != self._pending.revision:
+            self._followed = self._pending.revision
+            settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
+            self._write(partial(ended, settled_ms=settled_ms))
+        self._has_gap = self._is_restored = False
+        self._apply_rules()
+
+    def _apply_rules(self) -> None:
+        journal = self._journal.read()
+        if not journal.permits(Kind.RULE):
+            return
+        for basis in Shown(self._org, self._pending, journal).granted_requests():
+            if not journal.history(Name.of(Kind.GRANT, basis.id)):
+                self._write(partial(granted_by_rule, basis=basis, now_ms=self._clock.now().wall_ms))
+
+    def _write(self, entries_for: Callable[[Shown], Iterable[Entry]]) -> None:
+        self._journal.reconcile(lambda journal: entries_for(Shown(self._org, self._pending, journal)))
+
+
+def _counted_fetch(key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:
+    """A replica may serve it, so that the owner sees no request."""
+    grant = shown.journal.last(Name.of(Kind.GRANT, fetch.basis))
+    if grant is None:
+        return ()
+    return counted(shown.journal, FETCHES, fetch_id(key), decode(access.Basis, grant.terms))

@@ -1,0 +1,93 @@
+"""Writes the permits and stops of this member's own transactions, before they are signed.
+
+Every way to submit a transaction passes here. A transaction that others made in this member's name does not.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from node.app.daemon.consent.pending import PendingState
+from node.app.folder.permits.consents import may_consent, permits_of
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.stops import requested_budget, stops_of, withdraw
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import Withdrawal, withdrawal_of
+from node.base.ports import Clock
+from node.base.types import OrgId, Signature, Transaction, TransactionBody
+from node.core.permits import Entry, Journal, gate
+from node.engine.loop import SubmissionRefused
+from node.ledger.audit import payload_of
+from node.ledger.overlay import Overlay
+from node.ledger.system import later_ms
+
+
+@dataclass(frozen=True, slots=True)
+class Recorder:
+    """The calls have all their approvers. Methods block, so that nothing is sent between a stop and its entry."""
+
+    org: OrgId
+    folder: Folder
+    pending: PendingState
+    clock: Clock
+
+    def record(self, bodies: Sequence[TransactionBody]) -> None:
+        """Raises `SubmissionRefused` if the journal cannot be written."""
+        try:
+            self._record(bodies)
+        except OSError as error:
+            raise SubmissionRefused("no-journal", f"nothing was sent: {error}") from error
+
+    def withdraw(self, withdrawal: Withdrawal) -> None:
+        """Put a withdrawal into force, and queue it. A budget may also be higher than before. Raises `OSError`."""
+        file = journal_of(self.folder)
+        withdraw(self.folder, self.org, self.pending.committed, withdrawal)
+        if withdrawal.is_budget and self.pending.is_valid(withdrawal):
+            call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+            file.update(lambda journal: [self._dated(requested_budget(self._before(journal), call))])
+
+    def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
+        """Whether the call takes back a permit in force. It then counts, whatever the ledger shows."""
+        if withdrawal.is_conditional:
+            return False
+        journal, now_ms = journal_of(self.folder).read(), self.clock.now().wall_ms
+        stops = stops_of(self._before(journal), withdrawal)
+        return any(gate.why_ended(journal, stop.name, now_ms) is None for stop in stops)
+
+    def _record(self, bodies: Sequence[TransactionBody]) -> None:
+        file = journal_of(self.folder)
+        journal = file.read()
+        if not any(self._is_relevant(journal, body) for body in bodies):
+            return
+        # A call that the ledger would reject is a mistake, and permits nothing. It may depend on earlier ones.
+        state = Overlay(self.pending.committed)
+        for body in bodies:
+            transaction = Transaction(body, Signature(bytes(64)))
+            is_accepted = self.pending.run(state, transaction)
+            if not self._is_relevant(journal, body):
+                continue
+            entries: Sequence[Entry] = ()
+            withdrawal = withdrawal_of(body.contract, body.method, body.payload)
+            if withdrawal is not None and not withdrawal.is_budget:
+                if is_accepted or self.ends_a_permit(withdrawal):
+                    entries = stops_of(self._before(journal), withdrawal)
+            elif is_accepted:
+                call = payload_of(body.contract, body.method, body.payload)
+                entries = list(permits_of(Shown(self.org, state, journal), transaction.id, call))
+            if entries:
+                file.append(*map(self._dated, entries))
+
+    def _is_relevant(self, journal: Journal, body: TransactionBody) -> bool:
+        withdrawal = withdrawal_of(body.contract, body.method, body.payload)
+        if withdrawal is None:
+            return may_consent(journal, body.contract, body.method)
+        # A queued one has its entries, and is submitted many times.
+        is_queued = any(stored.withdrawal == withdrawal for stored in self.pending.stored)
+        return not is_queued and not self.pending.is_request_to_finish(withdrawal)
+
+    def _before(self, journal: Journal) -> Shown:
+        return Shown(self.org, self.pending.committed, journal)
+
+    def _dated(self, entry: Entry) -> Entry:
+        """With the time from which its transaction's validity is counted."""
+        return replace(entry, time_ms=later_ms(self.pending.committed, self.clock.now().wall_ms))

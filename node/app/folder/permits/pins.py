@@ -1,0 +1,81 @@
+"""Pins each member's organisation key at first sight, and follows only the changes that this key has signed.
+
+A vote or a forged state can give a member any keys. It then still takes part in consensus, but gets no data until an
+approver confirms them.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from typing import Final
+
+from node.base.codec import decode, encode
+from node.base.crypto import verify
+from node.base.types import Card, OrgId, card_signing_bytes, endorsement_signing_bytes
+from node.core.permits import Journal, Kind, Name, Permit, Recipient
+from node.ledger.contracts import membership
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.membership import Present
+from node.ledger.contracts.membership.cards import TLS_OVERLAP_MS
+from node.ledger.state import Readable
+
+CACHED_MAX: Final = 1_024
+
+
+def pin_of(card: Card) -> Permit:
+    """The permit that accepts a card, and later ones with the same organisation key."""
+    org, key = card.body.org, card.body.organisation_key
+    title = f"organisation key {key.hex()} of {org}"
+    return Permit(Name.of(Kind.MEMBER, org), title, key, recipients=(Recipient(org, key),), options=encode(card))
+
+
+def signed_cards(state: Readable, own: OrgId) -> dict[OrgId, Card]:
+    """The other members' cards on the ledger, except those that their own organisation key has not signed."""
+    entries = view(state, membership.NAME)
+    cards = {org: membership.card_of(entries, org) for org, _ in membership.statuses(entries) if org != own}
+    return {org: card for org, card in cards.items() if card is not None and card.body.org == org and _is_signed(card)}
+
+
+def is_accepted(journal: Journal, card: Card) -> bool:
+    """Whether this is the pinned card. An older one may have keys that were stolen since."""
+    return _pinned_card(journal, card.body.org) == card
+
+
+def new_pins(journal: Journal, cards: Iterable[Card]) -> Iterator[Permit]:
+    """The pins for signed cards that are a member's first, or later ones with its pinned key."""
+    for card in cards:
+        pinned = _pinned_card(journal, card.body.org)
+        is_first = not journal.history(Name.of(Kind.MEMBER, card.body.org))
+        has_pinned_key = card.body.organisation_key == journal.pinned_key(card.body.org)
+        is_later = pinned is not None and card.body.sequence > pinned.body.sequence
+        if is_first or (has_pinned_key and is_later):
+            yield pin_of(card)
+
+
+def endorsed_pins(journal: Journal, call: Present) -> Iterator[Permit]:
+    """The pin for a new organisation key, if the pinned one has signed its card."""
+    body = call.card.body
+    pinned = _pinned_card(journal, body.org)
+    if pinned is None or call.endorsement is None or body.sequence <= pinned.body.sequence:
+        return
+    if verify(pinned.body.organisation_key, endorsement_signing_bytes(body), call.endorsement):
+        yield pin_of(call.card)
+
+
+def recent_certificates(journal: Journal, org: OrgId, now_ms: int) -> Iterator[bytes]:
+    """The TLS certificates of the pinned card, and of those that were replaced within the period of overlap."""
+    for pin in reversed(journal.history(Name.of(Kind.MEMBER, org))):
+        if not isinstance(pin, Permit):
+            return
+        yield decode(Card, pin.options).body.tls_certificate
+        if pin.time_ms + TLS_OVERLAP_MS <= now_ms:
+            return
+
+
+def _pinned_card(journal: Journal, org: OrgId) -> Card | None:
+    pin = journal.permit(Name.of(Kind.MEMBER, org))
+    return None if pin is None else decode(Card, pin.options)
+
+
+@lru_cache(CACHED_MAX)
+def _is_signed(card: Card) -> bool:
+    return verify(card.body.organisation_key, card_signing_bytes(card.body), card.signature)

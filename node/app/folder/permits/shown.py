@@ -1,0 +1,173 @@
+"""The consent to sharing that a ledger shows in a member's name, as the permits that would allow it.
+
+These are claims. One counts only once it is in the journal.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from node.base.codec import decode, encode
+from node.base.types import Digest, Height, OrgId, data_owner
+from node.core.permits import Journal, Kind, Name, Permit
+from node.ledger.contracts import access, agreements, membership, privacy, replicas, rules, sharing, tasks
+from node.ledger.contracts.access.rule_decisions import data_facts
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+from node.ledger.system import head
+
+
+@dataclass(frozen=True, slots=True)
+class RuleOptions:
+    """The options of a rule's permit."""
+
+    number: int
+    from_height: Height
+    data: tuple[rules.DataFacts, ...]
+    """The descriptions that the owner has registered, since the conditions can read them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shown:
+    """Reads one state. The journal only supplies the recipients' pinned keys."""
+
+    org: OrgId
+    state: Readable
+    journal: Journal
+
+    def grant(self, basis: access.Basis) -> Permit:
+        """Its terms are the encoded `Basis`."""
+        use = "any use" if basis.operation is None else basis.operation.name.lower()
+        return Permit(
+            Name.of(Kind.GRANT, basis.id),
+            f"{use} for {basis.purpose or 'any purpose'}",
+            encode(basis),
+            (basis.data,),
+            self.journal.recipients([basis.recipient]),
+            requires=() if basis.agreement is None else (Name.of(Kind.AGREEMENT, basis.agreement),),
+        )
+
+    def agreement(self, id_: Digest, terms: agreements.Terms) -> Permit:
+        """Its terms are the encoded `Terms`, and its data this member's part of theirs."""
+        data = tuple(data for data in terms.data if data_owner(data) == self.org)
+        parties = self.journal.recipients(set(terms.parties) - {self.org})
+        name = Name.of(Kind.AGREEMENT, id_)
+        return Permit(name, terms.title, encode(terms), data, parties, expires_ms=terms.expires_ms)
+
+    def rule(self, version: rules.Version) -> Permit:
+        """Its terms are the encoded `RuleSet`, and its recipients the members that are older than it."""
+        contract = f"{self.org}/{version.rules.name}"
+        data = tuple(f"{self.org}/{name}" for name in version.rules.data)
+        members = [
+            org
+            for org, status in membership.statuses(view(self.state, membership.NAME))
+            if org != self.org and status.state is membership.State.MEMBER and status.since <= version.from_height
+        ]
+        facts = tuple(data_facts(self.state, name) for name in data)
+        return Permit(
+            Name.of(Kind.RULE, contract, version.number),
+            f"automatic grants by {version.rules.name}, version {version.number}",
+            encode(version.rules),
+            data,
+            self.journal.recipients(members),
+            encode(RuleOptions(version.number, version.from_height, facts)),
+            family=contract,
+        )
+
+    def automatic(self, data: str, org: OrgId) -> Permit:
+        """Lets the data set's rules decide a member's requests."""
+        name = Name.of(Kind.AUTOMATIC, data, org)
+        return Permit(name, "grants by access rules", data=(data,), recipients=self.journal.recipients([org]))
+
+    def budget(self, data: str) -> Permit:
+        """The data set's budget, or that it has none."""
+        budget = privacy.budget(self.state, data)
+        if budget is None:
+            return Permit(Name.of(Kind.BUDGET, data), "no privacy budget", data=(data,))
+        return budget_permit(privacy.SetBudget(data, budget.limit, budget.delta), privacy.unit_of(self.state, data))
+
+    def key(self, data: str, org: OrgId) -> Permit:
+        """The release of a budgeted data set's key."""
+        title = "the rows despite the privacy budget, with a grant"
+        return Permit(Name.of(Kind.KEY, data, org), title, data=(data,), recipients=self.journal.recipients([org]))
+
+    def replica(self, call: replicas.Replicate) -> Permit:
+        """Its terms are the encoded call."""
+        name = Name.of(Kind.REPLICA, call.data, call.version, call.holder)
+        title = f"encrypted replica of version {call.version}"
+        return Permit(name, title, encode(call), (call.data,), self.journal.recipients([call.holder]))
+
+    def task(self, id_: Digest, terms: tasks.Propose) -> Permit:
+        """One of this member's own. Its terms are the encoded proposal."""
+        data = sorted({source.data for source in terms.sources if data_owner(source.data) == self.org})
+        owners = filter(None, (data_owner(source.data) for source in terms.sources))
+        recipients = self.journal.recipients(set(owners) - {self.org})
+        return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients)
+
+    def granted_requests(self) -> list[access.Basis]:
+        """The valid grants of requests for this member's data, oldest first."""
+        entries, time_ms = view(self.state, access.NAME), head(self.state).time_ms
+        granted = []
+        for id_ in access.store.open_requests(entries, self.org):
+            request = access.store.request(entries, id_)
+            if request is None or data_owner(request.data) != self.org:
+                continue
+            if access.grant_refusal(self.state, id_, time_ms=time_ms) is None:
+                granted.append((request.changed_ms, access.permissions.basis_of(id_, request)))
+        return [basis for _, basis in sorted(granted, key=lambda entry: entry[0])]
+
+    def grants(self) -> Iterator[Permit]:
+        """Those, and the authorizations."""
+        yield from map(self.grant, self.granted_requests())
+        for _, value in view(self.state, sharing.NAME).scan(f"grant/{self.org}/"):
+            record = decode(sharing.Grant, value)
+            basis = access.basis(self.state, record.transaction)
+            if record.in_force and basis is not None and data_owner(basis.data) == self.org:
+                yield self.grant(basis)
+
+    def agreements(self) -> Iterator[Permit]:
+        """Those about this member's data that it has signed, and that have not ended."""
+        for key, value in view(self.state, agreements.NAME).scan("agreement/"):
+            record = decode(agreements.Agreement, value)
+            permit = self.agreement(id_in(key), record.terms)
+            is_open = record.withdrawn is None and head(self.state).time_ms < record.terms.expires_ms
+            if permit.data and is_open and self.org not in record.missing:
+                yield permit
+
+    def rules(self) -> Iterator[Permit]:
+        """The versions that decide the next block's requests, and the planned ones."""
+        entries = view(self.state, rules.NAME)
+        for contract, schedule in rules.contracts(entries, self.org):
+            for planned in schedule.since(Height(head(self.state).height + 1)):
+                if (version := rules.version_of(entries, contract, planned.number)) is not None:
+                    yield self.rule(version)
+
+    def keys(self) -> Iterator[Permit]:
+        """All key releases."""
+        for data in privacy.budgeted(self.state, self.org):
+            budget = privacy.budget(self.state, data)
+            assert budget is not None, "it was just listed"
+            yield from (self.key(data, org) for org in budget.key_recipients)
+
+    def replicas(self) -> Iterator[Permit]:
+        """Requested and held ones."""
+        for key, _ in view(self.state, replicas.NAME).scan(f"copy/{self.org}/"):
+            data, version, holder = key.removeprefix("copy/").rsplit("/", 2)
+            yield self.replica(replicas.Replicate(data, int(version), OrgId(holder)))
+
+    def tasks(self) -> Iterator[Permit]:
+        """This member's active ones."""
+        entries = view(self.state, tasks.NAME)
+        for id_ in tasks.active(entries, self.org):
+            if (task := tasks.task(entries, id_)) is not None:
+                yield self.task(id_, task.terms)
+
+
+def budget_permit(call: privacy.SetBudget, unit: str | None) -> Permit:
+    """Its options are the δ at which it is shown."""
+    name, delta = Name.of(Kind.BUDGET, call.data), call.delta.encode()
+    return Permit(name, "privacy budget", data=(call.data,), options=delta, limit=call.limit, unit=unit)
+
+
+def id_in(text: str) -> Digest:
+    """The id at the end of a key of the ledger, or in a permit's subject."""
+    return Digest(bytes.fromhex(text.rpartition("/")[2]))

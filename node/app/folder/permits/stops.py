@@ -1,0 +1,135 @@
+"""The stops that a withdrawal makes, whatever the ledger will answer."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from node.app.folder.permits.shown import Shown, budget_permit
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
+from node.base.codec import decode
+from node.base.types import OrgId, data_owner
+from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.ledger.audit import payload_of
+from node.ledger.contracts import access, privacy, studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+
+_OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM)
+
+
+def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal) -> None:
+    """Queue a withdrawal for the ledger, and put it into force. It needs no daemon. Raises `OSError`."""
+    WithdrawalFiles(folder).add(withdrawal)
+    journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal))
+
+
+def stops_of(shown: Shown, withdrawal: Withdrawal) -> list[Stop | Permit]:
+    """The entries for a withdrawal. They only restrict: the one permit among them can be a first budget."""
+    call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+    if isinstance(call, privacy.SetBudget | privacy.SetPersonBudget):
+        return list(tightened(shown.journal, requested_budget(shown, call), withdrawal.title))
+    reason = getattr(call, "why", "") or withdrawal.title
+    if (withdrawal.contract, withdrawal.method) == ("training", "stop"):
+        return [Stop(Name.of(Kind.JOB, call.job), reason, keeps_results=True)]
+    return list(new_stops(shown.journal, _names(shown, withdrawal, call), reason))
+
+
+def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop]:
+    """Stops for those names that have none."""
+    return [Stop(name, reason) for name in dict.fromkeys(names) if journal.stop(name) is None]
+
+
+def rule_stops(journal: Journal, contract: str, reason: str) -> list[Stop]:
+    """Stops for all versions of an access contract, `owner/name`."""
+    return new_stops(journal, _family(journal, Kind.RULE, contract), reason)
+
+
+def barred(journal: Journal, data: str, org: OrgId) -> Iterator[Name]:
+    """What a revocation also ends: the requester's grants by rule, both future ones and those that it has in stock."""
+    yield Name.of(Kind.AUTOMATIC, data, org)
+    yield from (grant.name for grant in _grants(journal, data, org) if grant.family)
+
+
+def requested_budget(shown: Shown, call: privacy.SetBudget | privacy.SetPersonBudget) -> Permit:
+    """The budget that a call sets. Unless it names a unit, it keeps the journal's."""
+    if isinstance(call, privacy.SetPersonBudget):
+        return budget_permit(call.budget, call.unit)
+    current = shown.journal.budget(call.data)
+    return budget_permit(call, privacy.unit_of(shown.state, call.data) if current is None else current.unit)
+
+
+def tightened(journal: Journal, budget: Permit, reason: str) -> Iterator[Stop | Permit]:
+    """The entry that applies a budget, if it is the data set's first or has a lower limit."""
+    current = journal.budget(budget.data[0])
+    if current is None:
+        yield budget
+    elif budget.limit is not None and current.limit is not None and budget.limit < current.limit:
+        yield Stop(budget.name, reason, limit=budget.limit)
+
+
+def _names(shown: Shown, withdrawal: Withdrawal, call: Any) -> Iterator[Name]:
+    journal = shown.journal
+    match withdrawal.contract, withdrawal.method:
+        case "access", "refuse" | "revoke":
+            yield from _request_names(shown, call)
+        case "sharing", "unauthorize":
+            for grant in _grants(journal, call.data, call.recipient):
+                if decode(access.Basis, grant.terms).operation is None:
+                    yield grant.name
+            yield from barred(journal, call.data, call.recipient)
+        case "agreements", "withdraw":
+            yield Name.of(Kind.AGREEMENT, call.agreement)
+        case "privacy", "withhold-key":
+            yield Name.of(Kind.KEY, call.data, call.recipient)
+        case "replicas", "release":
+            yield Name.of(Kind.REPLICA, call.data, call.version, call.holder)
+        case "rules", "upgrade":
+            yield from _family(journal, Kind.RULE, f"{shown.org}/{call.rules.name}")
+        case "tasks", "stop":
+            yield Name.of(Kind.TASK, call.task)
+        case "training", _:
+            # Only the ledger says which of the two the id is.
+            yield Name.of(Kind.JOB, call.job)
+            yield Name.of(Kind.QUERY, call.job)
+            if not isinstance(call, training.Leave):
+                yield Name.of(Kind.PROPOSAL, call.job)
+        case "studies", _:
+            yield from _study_names(shown, call)
+        case "membership", "leave":
+            yield from (permit.name for permit in journal.permits() if permit.name.kind not in _OUTLAST_MEMBERSHIP)
+
+
+def _request_names(shown: Shown, call: access.Refuse | access.Revoke) -> Iterator[Name]:
+    name = Name.of(Kind.GRANT, call.request)
+    yield name
+    if (grant := shown.journal.last(name)) is not None:
+        yield from barred(shown.journal, grant.data[0], grant.orgs[0])
+    elif isinstance(call, access.Revoke):
+        basis = access.basis(shown.state, call.request)
+        if basis is not None and data_owner(basis.data) == shown.org:
+            yield from barred(shown.journal, basis.data, basis.recipient)
+
+
+def _study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Iterator[Name]:
+    """All versions, unless the call refuses a proposal or withdraws this member's own."""
+    name = Name.of(Kind.STUDY, call.study)
+    yield name
+    study = studies.study(view(shown.state, studies.CONTRACT), call.study)
+    has_begun = study is not None and len(study.approvals) == len(study.terms.owners)
+    has_answered = bool(shown.journal.releases(name))
+    is_own = study is not None and study.proposer == shown.org
+    if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
+        return
+    if (permit := shown.journal.last(name)) is not None:
+        yield from _family(shown.journal, Kind.STUDY, permit.family)
+    elif study is not None:
+        yield from _family(shown.journal, Kind.STUDY, study.origin.hex())
+
+
+def _grants(journal: Journal, data: str, org: OrgId) -> list[Permit]:
+    return [grant for grant in journal.permits(Kind.GRANT) if data in grant.data and org in grant.orgs]
+
+
+def _family(journal: Journal, kind: Kind, family: str) -> list[Name]:
+    return [permit.name for permit in journal.permits(kind) if permit.family == family]

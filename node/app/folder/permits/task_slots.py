@@ -1,0 +1,16 @@
+"""Binds the results of a task on this member's data to the task's record, which a forged ledger could change."""
+
+from node.base.codec import encode
+from node.base.crypto import digest
+from node.base.types import Digest
+from node.ledger.contracts.tasks import Task
+
+
+def task_slot(id_: Digest, index: int = 0) -> str:
+    """The slot for one of this member's data sets in a task, counted from 0."""
+    return f"task {id_.hex()} data set {index}"
+
+
+def task_digest(task: Task) -> bytes:
+    """It needs no key, because the record is public."""
+    return digest("lepton/task", encode(task))

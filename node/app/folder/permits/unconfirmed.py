@@ -1,0 +1,69 @@
+"""Finds the consent in this member's name, and the keys, that the ledger shows but the journal lacks.
+
+None of it has any effect until an approver confirms it.
+"""
+
+from collections.abc import Iterator
+
+from node.app.folder.permits.access_rules import GRANTS, counted, is_admitted, rule_in_force
+from node.app.folder.permits.pins import is_accepted, pin_of, signed_cards
+from node.app.folder.permits.shown import Shown
+from node.app.folder.withdrawals import grants_nothing
+from node.base.codec import decode
+from node.core.permits import Entry, Kind, Permit
+from node.ledger.contracts import access, membership, privacy, rules, sharing
+from node.ledger.contracts.contract import view
+
+
+def unconfirmed(shown: Shown) -> list[Permit]:
+    """The permits that would make the journal agree with the ledger."""
+    granting = [rule for rule in shown.rules() if not grants_nothing(decode(rules.RuleSet, rule.terms))]
+    claimed = [*shown.agreements(), *granting, *shown.grants(), *shown.keys(), *shown.replicas(), *shown.tasks()]
+    missing = [permit for permit in claimed if _is_missing(shown, permit)]
+    return [*_replaced_keys(shown), *_looser_budgets(shown), *_not_admitted(shown), *missing]
+
+
+def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:
+    """The entries that confirm one of those. A grant brings its agreement, unless the journal knows that."""
+    for agreement in shown.agreements():
+        if agreement.name in permit.requires and not shown.journal.history(agreement.name):
+            yield agreement
+    yield permit
+    if permit.name.kind is Kind.GRANT:
+        basis = decode(access.Basis, permit.terms)
+        if basis.operation is not None:
+            yield from counted(shown.journal, GRANTS, basis.id, basis)
+
+
+def _is_missing(shown: Shown, claimed: Permit) -> bool:
+    own = shown.journal.permit(claimed.name)
+    return own is None or own.terms != claimed.terms
+
+
+def _replaced_keys(shown: Shown) -> Iterator[Permit]:
+    for org, card in signed_cards(shown.state, shown.org).items():
+        if membership.may_connect(view(shown.state, membership.NAME), org) and not is_accepted(shown.journal, card):
+            yield pin_of(card)
+
+
+def _looser_budgets(shown: Shown) -> Iterator[Permit]:
+    for own in shown.journal.permits(Kind.BUDGET):
+        data = own.data[0]
+        if own.limit is None or sharing.data_set(view(shown.state, sharing.NAME), data) is None:
+            continue
+        claimed = shown.budget(data)
+        # The ledger accepts no limit below these.
+        lowest = max(own.limit, privacy.spent(shown.state, data), 1)
+        if claimed.limit is None or claimed.limit > lowest or claimed.unit != own.unit:
+            yield claimed
+
+
+def _not_admitted(shown: Shown) -> list[Permit]:
+    """The new or barred members whose requests a rule has granted on the ledger."""
+    permits = {}
+    for basis in shown.granted_requests():
+        rule = rule_in_force(shown, basis.data)
+        is_undecided = not shown.journal.history(shown.grant(basis).name)
+        if rule is not None and is_undecided and not is_admitted(shown.journal, rule, basis):
+            permits[basis.data, basis.recipient] = shown.automatic(basis.data, basis.recipient)
+    return list(permits.values())

@@ -1,0 +1,131 @@
+"""What a sequence of entries adds up to: the permits in force, the stops, the used slots and the totals."""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Final, assert_never
+
+from node.base.types import OrgId, PublicKey
+from node.core.permits.entries import Charge, Entry, Kind, Name, Permit, Recipient, Release, Stop
+
+FINISHED: Final = 0
+"""The expiry of a permit whose stop keeps its results. No clock can be set back before it."""
+
+
+class Journal:
+    """Only `apply` changes it. Methods return copies, so other threads may read meanwhile."""
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.length = 0
+        self._permits: dict[Name, Permit] = {}
+        self._stops: dict[Name, Stop] = {}
+        self._history: dict[Name, list[Permit | Stop]] = {}
+        self._releases: dict[str, Release] = {}
+        self._totals = Counter[str]()
+        for entry in entries:
+            self.apply(entry)
+
+    def apply(self, entry: Entry) -> None:
+        """Add the next entry."""
+        match entry:
+            case Permit():
+                self._permits[entry.name] = entry
+                self._stops.pop(entry.name, None)
+                self._history.setdefault(entry.name, []).append(entry)
+            case Stop():
+                self._apply_stop(entry)
+                self._history.setdefault(entry.name, []).append(entry)
+            case Release():
+                self._releases[entry.slot] = entry
+                for charge in entry.charges:
+                    self._totals[charge.account] += charge.amount
+            case _:
+                assert_never(entry)
+        self.length += 1
+
+    def permit(self, name: Name) -> Permit | None:
+        """The permit, unless it was stopped. It may have expired."""
+        return None if name in self._stops else self._permits.get(name)
+
+    def last(self, name: Name) -> Permit | None:
+        """The permit, even if it was stopped."""
+        return self._permits.get(name)
+
+    def stop(self, name: Name) -> Stop | None:
+        """The stop that has ended the name, unless a later permit allows it again."""
+        return self._stops.get(name)
+
+    def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
+        """The permits of these kinds, or of all, in the order in which their names were first permitted."""
+        permits = [permit for permit in list(self._permits.values()) if not kinds or permit.name.kind in kinds]
+        return [permit for permit in permits if stopped or permit.name not in self._stops]
+
+    def history(self, name: Name) -> list[Permit | Stop]:
+        """All permits and stops of a name, oldest first."""
+        return list(self._history.get(name, ()))
+
+    def release(self, slot: str) -> Release | None:
+        """What has used the slot."""
+        return self._releases.get(slot)
+
+    def releases(self, name: Name) -> list[Release]:
+        """The releases under a permit, oldest first."""
+        return [release for release in list(self._releases.values()) if release.permit == name]
+
+    def total(self, account: str) -> int:
+        """The sum of an account's charges."""
+        return self._totals[account]
+
+    def raised_to(self, name: Name, account: str, total: int) -> list[Release]:
+        """The entries that bring an account up to a total that another record shows. Totals never fall."""
+        missing = total - self.total(account)
+        if missing <= 0:
+            return []
+        return [Release(name, f"{account} up to {total}", charges=(Charge(account, missing),))]
+
+    def budget(self, data: str) -> Permit | None:
+        """The data set's privacy budget, if it has one."""
+        budget = self.permit(Name.of(Kind.BUDGET, data))
+        return None if budget is None or budget.limit is None else budget
+
+    def pinned_key(self, org: OrgId) -> PublicKey | None:
+        """The organisation key that this member accepts for another."""
+        pin = self.permit(Name.of(Kind.MEMBER, org))
+        return None if pin is None else pin.recipients[0].key
+
+    def recipients(self, orgs: Iterable[OrgId]) -> tuple[Recipient, ...]:
+        """These members with their pinned keys, for a new permit."""
+        return tuple(Recipient(org, self.pinned_key(org)) for org in sorted(set(orgs)))
+
+    def _apply_stop(self, stop: Stop) -> None:
+        permit = self._permits.get(stop.name)
+        # Ending a budget must not lift it, so that lowers it to nothing.
+        if stop.limit is not None or stop.name.kind is Kind.BUDGET:
+            if permit is not None:
+                self._permits[stop.name] = _lowered(permit, stop.limit or 0)
+        elif stop.keeps_results:
+            if permit is not None:
+                self._permits[stop.name] = replace(permit, expires_ms=FINISHED)
+        else:
+            self._stops[stop.name] = stop
+
+
+def data_account(data: str) -> str:
+    """The account of a data set's privacy spending."""
+    return f"privacy of {data}"
+
+
+def privacy_account(permit: Permit) -> str:
+    """The account of the privacy spending of a job, or of all versions of a study."""
+    return f"privacy of {permit.family or permit.name.subject}"
+
+
+def quota_account(permit: Permit) -> str:
+    """The account that counts the queries of one version of a study."""
+    return f"queries of {permit.name.subject}"
+
+
+def _lowered(permit: Permit, limit: int) -> Permit:
+    if permit.limit is not None and permit.limit <= limit:
+        return permit
+    return replace(permit, limit=limit)
