@@ -19,6 +19,8 @@ from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
 from node.app.folder.approved_terms import keep_terms
 from node.app.folder.halt import write_halt
+from node.app.folder.permits.approvals import job_permit
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
@@ -233,6 +235,9 @@ class Backend:
         method, payload = "approve", encode(prepared.approve)
         try:
             await asyncio.to_thread(keep_terms, self._folder.approvals, job)
+            file = journal_of(self._folder)
+            permit = job_permit(file.read(), self._org, job, (data_set,) if data_set else ())
+            await asyncio.to_thread(file.append, permit)
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
             if job.aggregation.secure:

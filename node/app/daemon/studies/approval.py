@@ -46,6 +46,8 @@ from node.app.folder.approved_terms import keep_terms
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.first_approvals import Decision
+from node.app.folder.permits.approvals import study_permit
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_records import History, StudyChoices, StudyRecords
@@ -135,6 +137,9 @@ class StudyApprovals:
                 raise OperatorRefusal("\n".join(review["problems"]))
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             await asyncio.to_thread(keep_terms, self._folder.approvals, study)
+            file = journal_of(self._folder)
+            data = (chosen.name,) if isinstance(chosen.selection, SelectedDataSet) else ()
+            await asyncio.to_thread(file.append, study_permit(file.read(), self._org, study, data))
             await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
             if isinstance(chosen.selection, FileCommitment):
                 await asyncio.to_thread(archive_selection, self._folder.approvals, study.id)
