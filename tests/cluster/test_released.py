@@ -18,12 +18,14 @@ from node.api import Member
 from node.api.errors import NotAccepted
 from node.app.admin.doctor import examine, gather
 from node.app.folder.creation import keep_cards
-from node.app.folder.settings import read_settings
+from node.app.folder.settings import Folder, read_settings
+from node.app.folder.users import Users
+from node.base.errors import ExplainedError
 from node.edge.transport import free_port
 from node.ledger.contracts import membership
 from node.ledger.protocol import LATEST
 from tests.tools.stopped_network import StoppedNetwork
-from tests.tools.variants import long
+from tests.tools.variants import long, sample
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
 
@@ -34,26 +36,32 @@ HEADS = {
     "88e1904": "5f5b0a5a3fc4cb697a510a8ef38dbe7fd97af3d5959a8f8f8d01c08ab7338e0d",
     "cf12a14": "07c59a51a49a6f37f1fa43aa4d1fa918faeb33f4a8a7a69d253599d2face1ef8",
     "05d26f6": "41e8f4d87d75384fc517c9ca1b9e300e46a3d2111b6ad068944e2b0df3b395ac",
+    "8f57c5c": "7f5e97afa8380d503b6d209ae24121347c39f1771b4ac3826cae6b20d94bea98",
 }
-PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3}
+PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4}
 PROBABILITIES = {
     "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "cf12a14": [0.9617158609290787, 0.790434760470178, 0.5112306619509283],
     "05d26f6": [0.9614849690669965, 0.7943198211294452, 0.615347026262643],
+    "8f57c5c": [0.9614849337508728, 0.7943197432257617, 0.6153466806135178],
 }
 """What each release predicted for the first rows."""
 PROGRAM_PROBABILITIES = {
     "88e1904": [0.9922637297193085, 0.9222179961121453, 0.28924662009105145],
     "cf12a14": [0.9818775236388021, 0.8822639431459791, 0.36118371233299773],
     "05d26f6": [0.9851825858362773, 0.8784566421642122, 0.24241140315659201],
+    "8f57c5c": [0.9851824605413317, 0.8784557130139551, 0.24240781279462148],
 }
 TREE_PROBABILITIES = [0.789459983302168, 0.7216751360040394, 0.5676125509946424]
+FLOAT32_TOLERANCE = 1e-6
+"""Neural and linear models compute in float32 (ε = 1.2e-7), and the order of their sums depends on the CPU."""
 TRIAL_EXPIRES = date(2027, 12, 28)
-"""The last day of the study in 05d26f6."""
+"""The last day of the trial study in 05d26f6. That of 8f57c5c lasts two days longer."""
 EARLY_ROUND = 8
-"""The running job of 88e1904 has finished 5 of its 40 rounds."""
-SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6"])
+"""The running job of each release has finished about 5 of its 40 rounds."""
+NEW_DATA_SET = ("--name", "new", "--label", "New rows", "--purpose", "research", "--yes")
+SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6", "8f57c5c"])
 
 
 def lepton(*words: object) -> str:
@@ -102,22 +110,24 @@ def test_models_answer_as_they_did(network: Path, release: str, tmp_path: Path) 
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
-    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(PROBABILITIES[release], abs=1e-12)
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(
+        PROBABILITIES[release], abs=FLOAT32_TOLERANCE
+    )
 
 
 @SINCE_88E1904
-@pytest.mark.parametrize(
-    ("name", "expected", "tolerance"), [("model", PROBABILITIES, 1e-12), ("program-model", PROGRAM_PROBABILITIES, 1e-6)]
-)
-def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Path, name, expected, tolerance) -> None:
+@pytest.mark.parametrize(("name", "expected"), [("model", PROBABILITIES), ("program-model", PROGRAM_PROBABILITIES)])
+def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Path, name, expected) -> None:
     model, held_out = network / f"{name}.safetensors", network / "held_out" / "cleveland.csv"
 
     lepton("model", "predict", "--model", model, "--data", held_out, "--json", tmp_path / "out.json")
 
-    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(expected[release], abs=tolerance)
+    assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(
+        expected[release], abs=FLOAT32_TOLERANCE
+    )
 
 
-@pytest.mark.parametrize("release", ["05d26f6"])
+@pytest.mark.parametrize("release", ["05d26f6", "8f57c5c"])
 def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None:
     model, held_out = network / "trees-model.safetensors", network / "held_out" / "cleveland.csv"
 
@@ -126,17 +136,23 @@ def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None
     assert json.loads((tmp_path / "out.json").read_text())[:3] == pytest.approx(TREE_PROBABILITIES, abs=1e-12)
 
 
-@pytest.mark.parametrize("release", ["05d26f6"])
-@pytest.mark.parametrize("kind", ["cox", "km", "table1"])
-def test_the_released_result_pages_verify(network: Path, kind: str) -> None:
-    page, genesis = network / f"result-{kind}.html", network / "genesis.json"
+@pytest.mark.parametrize(
+    ("release", "name", "kind"),
+    [
+        *((release, kind, kind) for release in ("05d26f6", "8f57c5c") for kind in ("cox", "km", "table1")),
+        ("8f57c5c", "exact", "glm"),
+        ("8f57c5c", "private", "crosstab"),
+    ],
+)
+def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -> None:
+    page, genesis = network / f"result-{name}.html", network / "genesis.json"
 
     verified = json.loads(lepton("verify", page, "--genesis", genesis, "--json"))
 
     assert (verified["holds"], verified["result"]["kind"]) == (True, kind)
 
 
-@pytest.mark.parametrize("release", ["cf12a14", "05d26f6"])
+@pytest.mark.parametrize("release", ["cf12a14", "05d26f6", "8f57c5c"])
 def test_the_released_model_card_verifies(network: Path) -> None:
     card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
 
@@ -190,6 +206,13 @@ async def assert_budget_is_kept(network: Path) -> None:
     assert (budget["epsilon"], budget["spent_epsilon"], budget["charges"]) == (8, 0, [])
 
 
+def assert_same_terms(result: dict, expected: dict) -> None:
+    for term, released in zip(result["terms"], expected["terms"], strict=True):
+        assert term == {
+            key: value if key == "name" else pytest.approx(value, rel=1e-9) for key, value in released.items()
+        }
+
+
 async def assert_study_answers_as_it_did(network: Path) -> None:
     expected = json.loads((network / "result-cox.json").read_text())
     async with Member(network / "cleveland") as member:
@@ -199,11 +222,41 @@ async def assert_study_answers_as_it_did(network: Path) -> None:
             results.append(await member.stats.cox("Surv(days, died) ~ age + arm", study=study))
 
     for result in results:
-        for term, released in zip(result.json["terms"], expected["terms"], strict=True):
-            assert term == {
-                key: value if key == "name" else pytest.approx(value, rel=1e-9) for key, value in released.items()
-            }
+        assert_same_terms(result.json, expected)
         assert (result.json["rows"], result.json["events"]) == (expected["rows"], expected["events"])
+
+
+async def assert_exact_study_keeps_its_omission_and_opt_out(network: Path) -> None:
+    """Each site has 60 rows. Long Beach omits `smoker`, and one of Budapest's patients has opted out."""
+    expected = json.loads((network / "result-exact.json").read_text())
+    async with Member(network / "cleveland") as member:
+        study = (await member.studies.get((network / "exact-study").read_text().strip()))["id"]
+        result = await member.stats.glm("ill ~ age + smoker", family="binomial", study=study)
+
+    assert result.id != expected["id"]
+    assert_same_terms(result.json, expected)
+    assert (result.json["rows"], result.json["empty_sites"]) == (179, ["long_beach"])
+    users = {user.name: (user.roles, user.assigned) for user in Users(Folder(network / "cleveland")).all()}
+    assert users == {"analyst1": (("analyst",), (study,)), "auditor": (("viewer",), ())}
+
+
+async def assert_private_study_keeps_its_spending(network: Path) -> None:
+    """The release has spent 60% of the study's ε."""
+    study = (network / "private-study").read_text().strip()
+    async with Member(network / "cleveland") as member:
+        with pytest.raises(ExplainedError, match="40%"):
+            await member.stats.count(study=study, spend="60%", again=True)
+        result = await member.stats.count(study=study, spend="10%", again=True)
+
+    assert result.json["rows"] == pytest.approx(2000, abs=100)
+
+
+async def assert_offline_withdrawal_takes_effect(network: Path) -> None:
+    """Zurich withdrew while its daemon was stopped, so the released ledger still shows the study as active."""
+    study = (network / "left-study").read_text().strip()
+    async with Member(network / "cleveland") as member:
+        with pytest.raises(ExplainedError, match="zurich_basel"):
+            await member.stats.count(study=study)
 
 
 async def upgrade(network: Path, site, protocol: int) -> None:
@@ -228,7 +281,14 @@ async def upgrade(network: Path, site, protocol: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("release", "stops_early"), [*((release, release == "88e1904") for release in HEADS), long("88e1904", False)]
+    ("release", "stops_early"),
+    [
+        ("ca06ee8", False),
+        ("88e1904", True),
+        ("05d26f6", True),
+        ("8f57c5c", False),
+        *(long(release, False) for release in ("88e1904", "cf12a14", "05d26f6")),
+    ],
 )
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
     await move_to_free_ports(network)
@@ -241,11 +301,16 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         await site.start()
         if release != "ca06ee8":
             await finish_released_work(network, release, stops_early=stops_early)
-        if release == "05d26f6":
+        if PROTOCOLS[release] >= 3:
             await assert_study_answers_as_it_did(network)
-        await upgrade(network, site, PROTOCOLS[release])
-        if release == "05d26f6":
-            await assert_study_answers_as_it_did(network)
+        if PROTOCOLS[release] < LATEST:
+            await upgrade(network, site, PROTOCOLS[release])
+            if PROTOCOLS[release] >= 3:
+                await assert_study_answers_as_it_did(network)
+        if PROTOCOLS[release] >= 4:
+            await assert_exact_study_keeps_its_omission_and_opt_out(network)
+            await assert_private_study_keeps_its_spending(network)
+            await assert_offline_withdrawal_takes_effect(network)
         if PROTOCOLS[release] >= 2:
             await assert_budget_is_kept(network)
         found = await asyncio.to_thread(lepton, "--dir", network / "cleveland", "task", "run", task, "--json")
@@ -259,7 +324,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.parametrize("release", ["05d26f6", long("ca06ee8"), long("88e1904"), long("cf12a14")])
+@pytest.mark.parametrize("release", sample(HEADS, "8f57c5c"))
 def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
     founders, file = ("budapest", "cleveland"), network / "refounding"
     stopped = StoppedNetwork(network)
@@ -274,9 +339,9 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
     site = tools.Site(network, founders)
     try:
         asyncio.run(site.start())
-        lepton("--dir", network / "budapest", "network", "upgrade")
+        lepton("--dir", network / "budapest", "data", "add", network / "held_out" / "budapest.csv", *NEW_DATA_SET)
         statuses = asyncio.run(site.same_head())
-        if release == "05d26f6":
+        if PROTOCOLS[release] >= 3:
             asyncio.run(assert_budget_is_kept(network))
             query = json.loads((network / "result-cox.json").read_text())["id"]
             lepton("--dir", network / "cleveland", "stats", "show", query, "--out", network / "again.html")
@@ -287,7 +352,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
     assert statuses["cleveland"]["protocol"] == PROTOCOLS[release]
     assert statuses["cleveland"]["height"] > result["height"] + 1
     assert stopped.last.block.digest.hex() in lepton("--dir", result["archive"], "chain", "verify")
-    if release == "05d26f6":
+    if PROTOCOLS[release] >= 3:
         old, new = Path(result["archive"], "genesis.json"), network / "budapest" / "genesis.json"
         assert {"running job", "active study"} <= {" ".join(line.split()[:2]) for line in result["not_carried"]}
         for page, genesis in (("result-cox.html", old), ("card.html", old), ("again.html", new)):

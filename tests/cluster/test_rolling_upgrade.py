@@ -24,9 +24,9 @@ from node.ledger.audit.query_record import read_query
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
-from tests.tools import ROOT, cheap_keys, previous_release
+from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
-from tests.tools.previous_release import RELEASE_PROTOCOL, RELEASE_VERSION
+from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, Release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
@@ -35,7 +35,6 @@ UPGRADES = (
     ("north", 2, Phase.COMMITTING),
     ("east", 4, Phase.REDUCING),
     ("south", 6, Phase.CLOSING),
-    ("west", 8, Phase.REDUCING),
 )
 """Who is upgraded, and at what point of the job. A default draft cannot stop early before round 10."""
 QUERIES = (("glm", "ill ~ age + ward", "--family", "binomial"), ("table1", "age", "ward", "--by", "ill"))
@@ -51,19 +50,14 @@ ProcessCluster(pathlib.Path(sys.argv[1]), sys.argv[2:]).found("rolling")
 
 
 @pytest.fixture
-def release(tmp_path_factory) -> Path:
-    """The folder with the previous release's `node` package."""
-    if (reason := previous_release.why_unavailable()) is not None:
+def network(release: Release, tmp_path_factory, tools):
+    if (reason := release.why_unavailable()) is not None:
         pytest.skip(reason)
-    return previous_release.extract(tmp_path_factory.mktemp("release"), "node")
-
-
-@pytest.fixture
-def network(release, tmp_path_factory, tools):
+    old_code = release.extract(tmp_path_factory.mktemp("release"), "node")
     site = tools.Site(tmp_path_factory.mktemp("net"), ORGS)
     try:
-        with LAUNCHER.serving(release):
-            yield MixedNetwork(site, release, tools)
+        with LAUNCHER.serving(old_code):
+            yield MixedNetwork(site, release, old_code, tools)
     finally:
         processes = site.daemons()
         site.stop()
@@ -76,17 +70,21 @@ def network(release, tmp_path_factory, tools):
 class MixedNetwork:
     """Four members, each of which runs either the previous release or this one."""
 
-    def __init__(self, site, release: Path, tools) -> None:
+    def __init__(self, site, release: Release, old_code: Path, tools) -> None:
         self.site = site
         self.tools = tools
         self.release = release
+        self.old_code = old_code
         self.old = set(ORGS)
 
     def code(self, org: str) -> Path:
-        return self.release if org in self.old else ROOT
+        return self.old_code if org in self.old else ROOT
 
     async def old_python(self, *words: object) -> str:
-        command, environment = [sys.executable, "-P", *map(str, words)], {**os.environ, "PYTHONPATH": str(self.release)}
+        command, environment = (
+            [sys.executable, "-P", *map(str, words)],
+            {**os.environ, "PYTHONPATH": str(self.old_code)},
+        )
         done = await asyncio.to_thread(
             subprocess.run, command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True
         )
@@ -112,19 +110,19 @@ class MixedNetwork:
             # For machines without bubblewrap.
             with (self.site.folder(org) / "node.toml").open("a") as settings:
                 settings.write("\n[learning]\nunconfined = true\n")
-            self.site.launch(org, {"PYTHONPATH": str(self.release)})
+            self.site.launch(org, {"PYTHONPATH": str(self.old_code)})
         await self.assert_versions()
 
-    async def install(self, org: str, *, old: bool = False) -> None:
-        """Stop the member's daemon, and start the other release on the same folder."""
+    async def install(self, org: str) -> None:
+        """Stop the member's daemon, and start this release on the same folder."""
         assert await asyncio.to_thread(self.site.end, org) == 0
-        self.old = self.old | {org} if old else self.old - {org}
+        self.old.remove(org)
         self.site.launch(org, {"PYTHONPATH": str(self.code(org))})
         await self.assert_versions()
 
     async def assert_versions(self) -> None:
         """Wait until all members are connected, and each knows everyone's version."""
-        expected = {org: RELEASE_VERSION if org in self.old else node.__version__ for org in ORGS}
+        expected = {org: self.release.version if org in self.old else node.__version__ for org in ORGS}
 
         def versions(status):
             return {status["org"]: status["version"]} | {peer["org"]: peer.get("software") for peer in status["peers"]}
@@ -293,6 +291,7 @@ async def grow_trees(network: MixedNetwork):
     if not draft.exists():
         options = ("--label", "ill", "--model", "trees", "--out", draft)
         await network.lepton(PROPOSER, "job", "new", network.rows(PROPOSER), *options)
+    if network.release.protocol < 4:
         # Otherwise the recipe would change with the vote.
         draft.write_text(draft.read_text().replace("version = 2", "version = 1"))
     id_ = await network.propose("propose", draft, "--rounds", 2)
@@ -303,10 +302,9 @@ async def grow_trees(network: MixedNetwork):
 
 async def vote_without_the_laggard(network: MixedNetwork) -> None:
     site = network.site
-    assert f"security fixes of 0.5.0: {LAGGARD} {RELEASE_VERSION}" in await network.doctor("versions")
     assert f"wait for {LAGGARD} to run" in await network.doctor("protocol")
     for org in ORGS[:-1]:
-        assert {status["protocol"] for status in (await site.same_head()).values()} == {RELEASE_PROTOCOL}
+        assert {status["protocol"] for status in (await site.same_head()).values()} == {network.release.protocol}
         warnings: list[str] = []
         async with Member(site.folder(org), say=warnings.append) as member:
             await member.network.upgrade()
@@ -326,22 +324,92 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
     assert network.job(proposed.transaction.hex()).options.leaf_hash is LeafHash.BLAKE3
     assert (await site.ask(LAGGARD))["height"] == before[LAGGARD]["height"]
 
+
+async def upgrade_the_laggard(network: MixedNetwork) -> None:
+    assert f"security fixes of 0.6.0: {LAGGARD} {network.release.version}" in await network.doctor("versions")
     await network.install(LAGGARD)
-    after = await site.same_head()
+    after = await network.site.same_head()
     assert after[LAGGARD]["unfit_because"] is None
     assert after[LAGGARD]["head_digest"] in await network.lepton(LAGGARD, "chain", "verify")
 
 
-async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study_and_then_vote(network):
+async def add_data_set(network: MixedNetwork, org: str, name: str, rows: Path) -> None:
+    await network.lepton(org, "data", "add", rows, "--name", name, "--label", name, "--purpose", "research", "--yes")
+
+
+async def count_in_a_study(
+    network: MixedNetwork, draft: Path, *options: str, query: tuple[str, ...] = ("count",)
+) -> dict:
+    """This release proposes the study, both approve it, and the previous one asks."""
+    id_ = json.loads(await network.lepton(PROPOSER, "study", "propose", draft, "--yes", "--json"))["transaction"]
+    await network.site.same_head()
+    approve = ("study", "approve", id_, "--dataset", "patients", "--yes", *options)
+    await asyncio.gather(*(network.lepton(org, *approve) for org in ORGS))
+    return await network.ask(LAGGARD, (*query, "--study", id_))
+
+
+async def run_drafted_studies(network: MixedNetwork) -> None:
+    """Drafts of all disclosure levels work unedited, except for the confirmation that a private one asks for."""
+    draft = network.site.root / "drafted-study.toml"
+    new = ("study", "new", network.rows(PROPOSER), "--out", draft, "--force", "--analyst", LAGGARD)
+    rows = sum(len(network.rows(org).read_text().splitlines()) - 1 for org in ORGS)
+    await asyncio.gather(*(add_data_set(network, org, "patients", network.rows(org)) for org in ORGS))
+
+    await network.lepton(PROPOSER, *new)
+    assert (await count_in_a_study(network, draft))["rows"] == rows
+
+    await network.lepton(PROPOSER, *new, "--disclosure", "exact")
+    assert (await count_in_a_study(network, draft, "--accept-exact"))["rows"] == rows
+
+    budget = ("privacy", "budget", "patients", "--epsilon", 8, "--yes")
+    await asyncio.gather(*(network.lepton(org, *budget) for org in ORGS))
+    await network.lepton(PROPOSER, *new, "--disclosure", "private", "--epsilon", 4, "--range", "age=18,100")
+    draft.write_text(draft.read_text().replace("confirmed_public = false", "confirmed_public = true"))
+    noisy = await count_in_a_study(network, draft, query=("count", "--spend", "10%"))
+    assert noisy["rows"] == pytest.approx(rows, abs=100)
+
+
+async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
+    rows = network.site.root / f"{owner}.csv"
+    rows.write_text(f"site,beds\n{owner},120\n")
+    copy = network.site.root / f"from-{owner}"
+    await add_data_set(network, owner, "beds", rows)
+    await network.lepton(owner, "data", "authorize", "beds", "--to", recipient, "--yes")
+    await network.site.same_head()
+
+    await network.lepton(recipient, "data", "fetch", f"{owner}/beds", "--yes")
+    await network.lepton(recipient, "data", "extract", f"{owner}/beds", "--to", copy)
+
+    assert (copy / rows.name).read_text() == rows.read_text()
+
+
+@pytest.mark.parametrize("release", [PREVIOUS], ids=[PREVIOUS.version])
+async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(network):
     await network.start()
 
     results = await open_a_study(network)
     finished = await upgrade_during_a_secure_job(network)
-    await network.install(LAGGARD, old=True)
+    await query_both_releases(network, results)
+    await propose_to_the_previous_release(network, finished)
+    assert (await grow_trees(network)).chained
+    await share_data(network, PROPOSER, LAGGARD)
+    await share_data(network, LAGGARD, PROPOSER)
+    await run_drafted_studies(network)
+    await upgrade_the_laggard(network)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [RELEASE_0_4], ids=[RELEASE_0_4.version])
+async def test_members_upgrade_one_at_a_time_and_then_vote(network):
+    await network.start()
+
+    results = await open_a_study(network)
+    finished = await upgrade_during_a_secure_job(network)
     await query_both_releases(network, results)
     await propose_to_the_previous_release(network, finished)
     before = await grow_trees(network)
     await vote_without_the_laggard(network)
+    await upgrade_the_laggard(network)
     await query_after_the_vote(network, results)
     after = await grow_trees(network)
 

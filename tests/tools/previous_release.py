@@ -1,29 +1,40 @@
-"""Takes the previous release from git, for the rolling upgrade test and the benchmarks."""
+"""Takes earlier releases from git, for the rolling upgrade test and the benchmarks."""
 
 import compileall
 import shutil
 import subprocess
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.tools import ROOT
 
-RELEASE, RELEASE_VERSION, RELEASE_PROTOCOL = "05d26f6", "0.4.0", 3
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    commit: str
+    version: str
+    protocol: int
+
+    def why_unavailable(self) -> str | None:
+        """Why this checkout cannot provide the release; None if it can."""
+        if shutil.which("git") is None:
+            return f"git is not installed, so release {self.commit} is not available"
+        if subprocess.run(
+            ["git", "cat-file", "-e", self.commit], cwd=ROOT, capture_output=True, check=False
+        ).returncode:
+            return f"the git history of this copy does not contain release {self.commit}"
+        return None
+
+    def extract(self, folder: Path, *paths: str) -> Path:
+        """Copy these paths of the release into `folder`, and return it."""
+        archive = subprocess.check_output(["git", "archive", self.commit, *paths], cwd=ROOT)
+        folder.mkdir(exist_ok=True)
+        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+        # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
+        compileall.compile_dir(folder, quiet=2)
+        return folder
 
 
-def why_unavailable() -> str | None:
-    """Why this checkout cannot provide the release; None if it can."""
-    if shutil.which("git") is None:
-        return f"git is not installed, so release {RELEASE} is not available"
-    if subprocess.run(["git", "cat-file", "-e", RELEASE], cwd=ROOT, capture_output=True, check=False).returncode:
-        return f"the git history of this copy does not contain release {RELEASE}"
-    return None
-
-
-def extract(folder: Path, *paths: str) -> Path:
-    """Copy these paths of the release into `folder`, and return it."""
-    archive = subprocess.check_output(["git", "archive", RELEASE, *paths], cwd=ROOT)
-    folder.mkdir(exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    # With PYTHONDONTWRITEBYTECODE, each of its processes would compile the sources again.
-    compileall.compile_dir(folder, quiet=2)
-    return folder
+PREVIOUS = Release("8f57c5c", "0.5.0", 4)
+RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
+"""The baseline of the benchmarks' targets, and the last release with an older protocol version."""

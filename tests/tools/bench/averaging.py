@@ -13,7 +13,7 @@ the highest resident size of any member, less its size before the job.
 
 A job's next round can start to train before the model is on disk. The raw `until_next_training_s` stops there.
 
-`..._peak_above_previous_mb`: that memory, less the previous release's for the same job. The raw numbers also have both
+`..._peak_above_previous_mb`: that memory, less release 0.4.0's for the same job. The raw numbers also have both
 versions' times.
 """
 
@@ -27,12 +27,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.local.processes import ClusterError
-from tests.tools import ROOT, previous_release
+from tests.tools import ROOT
 from tests.tools.bench import exchange
 from tests.tools.bench.crew import Crew, Message
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.namespaces import Namespaces
 from tests.tools.bench.progress import progress
+from tests.tools.previous_release import RELEASE_0_4
 
 MEMBERS = 4
 VALUES = 25_000_000
@@ -101,13 +102,13 @@ async def measure_peak(root: Path, kind: str, count: int, *, values: int = VALUE
 
 
 async def previous_code(root: Path) -> Path:
-    """A folder with the previous release and its tools."""
+    """A folder with release 0.4.0 and its tools."""
     paths = ("node", "tests/__init__.py", "tests/tools")
-    return await asyncio.to_thread(previous_release.extract, root / previous_release.RELEASE, *paths)
+    return await asyncio.to_thread(RELEASE_0_4.extract, root / RELEASE_0_4.commit, *paths)
 
 
 def as_previous(raw: dict[str, float]) -> dict[str, float]:
-    """Name raw numbers as those of the previous release."""
+    """Name raw numbers as those of release 0.4.0."""
     return {f"previous_{name}": value for name, value in raw.items()}
 
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from node.local.plan import read_scenario, scenario_names
 from node.programs.sandbox import why_not
-from tests.tools import previous_release
 from tests.tools.bench import compute, sixteen_bits
 from tests.tools.bench.averaging import (
     AVERAGING_METRICS,
@@ -50,6 +49,7 @@ from tests.tools.bench.trees import FAR_JOB_TREES, JOB_TREES, measure_job, measu
 from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays, measure_outbound
 from tests.tools.bench.web import measure_web
 from tests.tools.postgres import NOT_INSTALLED, programs
+from tests.tools.previous_release import RELEASE_0_4
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class Benchmark:
         """Why this machine cannot measure the part; None if it can."""
         if self.needs_postgresql and programs() is None:
             return NOT_INSTALLED
-        if self.needs_release and (reason := previous_release.why_unavailable()):
+        if self.needs_release and (reason := RELEASE_0_4.why_unavailable()):
             return reason
         if self.needs_namespaces:
             return why_unavailable()

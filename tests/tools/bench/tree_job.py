@@ -1,6 +1,6 @@
 """Times one tree job: `python -P tree_job.py FOLDER JOB_FILE TREES loopback|far ORG=ROWS...` prints a JSON object.
 
-This file also runs with the previous release on the module search path, so it may use only what both versions have.
+This file also runs with release 0.4.0 on the module search path, so it may use only what both versions have.
 """
 
 import asyncio

@@ -9,7 +9,7 @@ The two take turns, so that other load on the machine affects both, and each tim
 the final model, over one byte per cell. Five of the columns are open categorical ones, and a fifth of the rows is held
 out.
 
-`tree_job_over_previous`: the time per sum of a drafted job, over that of the previous release, which runs first. Four
+`tree_job_over_previous`: the time per sum of a drafted job, over that of release 0.4.0, which runs first. Four
 daemons use secure aggregation, and the clock runs from the end of round 0 to the finished job. `--table` selects the
 rows, and `--count` limits the number of trees. `tree_job_over_previous_at_100_ms` is the same at that round-trip time.
 
@@ -62,7 +62,7 @@ MEMORY_TREES = 8
 TABLE = "flights"
 JOB_TREES = 150
 FAR_JOB_TREES = 56
-"""The previous release needs over a second for each."""
+"""Release 0.4.0 needs over a second for each."""
 XGBOOST = """
 import json, sys, time
 import numpy, xgboost
@@ -134,7 +134,7 @@ async def measure_job(root: Path, table: str, trees: int, *, is_far: bool) -> li
     draft = draft_from_rows(largest, split.label, family=TREES)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
-    # Both run the same job, and the previous release has only the first version of the algorithm.
+    # Both run the same job, and release 0.4.0 has only the first version of the algorithm.
     job["recipe"]["model"].pop("version", None)
     (root / "job.json").write_text(json.dumps(job))
     members = (f"{org}={path}" for org, path in split.members.items())

@@ -36,6 +36,8 @@ RELEASED_HEADS = {
 with later code."""
 RELEASED_HEADS_3 = ("e15238bc5f526a49", "3c309b285782b194", "88cfb9f12bdf95b5", "9d999150c8815dc6")
 """The same from release 05d26f6 at version 3, by seed."""
+RELEASED_HEADS_4 = ("07c1b086934d92e6", "3b27f73251e96836", "3b9974e5e7f95173", "c5368a3642a74b32")
+"""The same from release 8f57c5c at version 4."""
 
 
 def replay(society):
@@ -141,6 +143,11 @@ def test_before_version_3_blocks_and_the_mempool_match_the_previous_release(vers
 @pytest.mark.parametrize(("seed", "head"), list(enumerate(RELEASED_HEADS_3)))
 def test_at_version_3_blocks_match_the_release_that_introduced_it(seed, head):
     assert history_with_future_calls(seed, 3) == (head, None)
+
+
+@pytest.mark.parametrize(("seed", "head"), list(enumerate(RELEASED_HEADS_4)))
+def test_at_version_4_blocks_match_the_release_that_introduced_it(seed, head):
+    assert history_with_future_calls(seed, 4) == (head, None)
 
 
 def test_the_mempool_says_to_upgrade_for_a_method_of_version_2():
