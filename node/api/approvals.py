@@ -120,6 +120,10 @@ class Approvals:
         id_ = bytes.fromhex(decision.subject)
         if decision.kind == "task":
             return run_in_thread(lambda: self._release(decision.subject))
+        if decision.kind == "permit":
+            from node.api.permits import confirm_as_second
+
+            return run_in_thread(lambda: confirm_as_second(self._session, decision.subject))
         if decision.kind == "query":
             return client.approve_query(id_)
         arguments["basis"] = bytes.fromhex(arguments["basis"])

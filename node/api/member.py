@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from node.api.model_cards import ModelCards
     from node.api.models import Models
     from node.api.network import Network
+    from node.api.permits import Permits
     from node.api.privacy import Privacy
     from node.api.programs import Programs
     from node.api.requests import Requests
@@ -127,6 +128,13 @@ class Member:
         from node.api.approvals import Approvals
 
         return Approvals(self._session)
+
+    @cached_property
+    def permits(self) -> "Permits":
+        """Who may use this member's data now. Works without the daemon."""
+        from node.api.permits import Permits
+
+        return Permits(self._session)
 
     @cached_property
     def stats(self) -> "Stats":

@@ -51,6 +51,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "schema": (None, "Define and publish table schemas."),
         "agreement": (None, "Draft and sign data use agreements."),
         "contract": (None, "Write rules that decide data access requests automatically."),
+        "permit": (None, "See who may use your data now, and stop or confirm it."),
         "approval": (None, "Confirm or discard what waits for a second approver."),
         "privacy": (None, "Limit what training and statistics may reveal about your data."),
     },

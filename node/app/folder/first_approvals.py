@@ -28,6 +28,7 @@ Kind = Literal[
     "budget",
     "contract",
     "task",
+    "permit",
 ]
 SERVER: Final = ""
 """The person behind every command and every link without a name."""

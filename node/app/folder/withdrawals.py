@@ -150,6 +150,10 @@ class WithdrawalFiles:
         (self.directory / _name(withdrawal)).unlink(missing_ok=True)
         sync_folder(self.directory)
 
+    def has(self, withdrawal: Withdrawal) -> bool:
+        """Whether a withdrawal still waits for the ledger's answer."""
+        return _name(withdrawal) in self.names()
+
     def names(self) -> frozenset[str]:
         """The names of the files. A name determines its call."""
         try:

@@ -55,6 +55,10 @@ class Journal:
         """The stop that has ended the name, unless a later permit allows it again."""
         return self._stops.get(name)
 
+    def stops(self) -> list[Stop]:
+        """Those of all names, including names that never had a permit."""
+        return list(self._stops.values())
+
     def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
         """The permits of these kinds, or of all, in the order in which their names were first permitted."""
         permits = [permit for permit in list(self._permits.values()) if not kinds or permit.name.kind in kinds]

@@ -1,0 +1,192 @@
+"""Permits as JSON documents and as text. Any of their texts may be forged, so each becomes one printable line."""
+
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import asdict
+from functools import lru_cache
+from typing import Final
+
+from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
+from node.api.privacy import DELTA_MAX, DELTA_MIN
+from node.app.folder.permits.overview import Item
+from node.app.folder.permits.shown import RuleOptions
+from node.base.codec import decode
+from node.base.text import is_text
+from node.base.types import Card
+from node.common.timestamps import iso
+from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits.journal import data_account, privacy_account, quota_account
+from node.edge.storage import readable_card
+from node.ledger.contracts import access, agreements, rules, tasks
+from node.ml.accounting import DEFAULT_DELTA, epsilon_of
+
+Row = tuple[str, str]
+
+RELEASES_MAX: Final = 100
+CACHED_MAX: Final = 4_096
+
+
+def one_line(text: str) -> str:
+    """Text after a line break could pass for Lepton's own."""
+    return "".join(char if is_text(char, 1) else "\N{REPLACEMENT CHARACTER}" for char in text)
+
+
+def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> PermitSummary:
+    """`replaced` has the members whose keys on the ledger are not the pinned ones."""
+    permit = item.permit
+    stop = journal.stop(permit.name)
+    blocked = [org for org in permit.orgs if org in replaced or journal.stop(Name.of(Kind.MEMBER, org))]
+    summary: PermitSummary = {
+        "id": permit.name.id,
+        "kind": permit.name.kind.name.lower(),
+        "state": item.state,
+        "title": one_line(permit.title),
+        "data": [one_line(data) for data in permit.data],
+        "recipients": [one_line(org) for org in permit.orgs],
+        "blocked": [one_line(org) for org in blocked],
+        "expires_ms": permit.expires_ms or None,
+        "epsilon": None,
+        "spent_epsilon": None,
+        "delta": None,
+        "unit": permit.unit and one_line(permit.unit),
+        "quota": permit.quota,
+        "used": None if permit.quota is None else journal.total(quota_account(permit)),
+        "person": permit.person,
+        "since_ms": permit.time_ms or None,
+        "reason": "" if stop is None else one_line(stop.reason),
+    }
+    if permit.limit is not None:
+        is_budget = permit.name.kind is Kind.BUDGET
+        account = data_account(permit.data[0]) if is_budget else privacy_account(permit)
+        summary["delta"] = delta = _delta(permit)
+        summary["epsilon"] = _epsilon(permit.limit, delta)
+        summary["spent_epsilon"] = _epsilon(journal.total(account), delta)
+    return summary
+
+
+def details_of(journal: Journal, item: Item, replaced: Collection[str]) -> PermitDetails:
+    """The summary with the terms, the history and the latest releases."""
+    permit = item.permit
+    releases = journal.releases(permit.name)
+    return {
+        **summary_of(journal, item, replaced),
+        "terms": dict(term_rows(permit)),
+        "requires": [name.id for name in permit.requires],
+        "history": [_change(entry, _delta(permit)) for entry in journal.history(permit.name)],
+        "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
+        "release_count": len(releases),
+    }
+
+
+def limits_text(permit: PermitSummary) -> str:
+    """Such as `3 of 200 queries; ε = 1.2 of 8 per row (δ = 1e-05)`."""
+    parts = []
+    if permit["quota"] is not None:
+        parts.append(f"{permit['used']:,} of {permit['quota']:,} queries")
+    if permit["epsilon"] is not None:
+        spent = f"ε = {permit['spent_epsilon']:.4g} of {permit['epsilon']:.4g}"
+        parts.append(f"{spent} per {permit['unit'] or 'row'} (δ = {permit['delta']:g})")
+    return "; ".join(parts)
+
+
+def recipients_text(permit: PermitSummary) -> str:
+    """Marks those that get nothing now."""
+    return ", ".join(f"{org} (blocked)" if org in permit["blocked"] else org for org in permit["recipients"])
+
+
+def summary_rows(permit: PermitSummary) -> list[Row]:
+    """What a permit allows, as labels and texts."""
+    rows = [
+        (permit["kind"], permit["title"]),
+        ("data", ", ".join(permit["data"])),
+        ("recipients", recipients_text(permit)),
+        ("expires", iso(permit["expires_ms"]) if permit["expires_ms"] else ""),
+        ("spent", limits_text(permit)),
+    ]
+    return [(label, text) for label, text in rows if text]
+
+
+def term_rows(permit: Permit) -> list[Row]:
+    """What the summary leaves out. The labels are unique."""
+    return [(label, one_line(text)) for label, text in _terms(permit) if text] if permit.terms else []
+
+
+def _terms(permit: Permit) -> Iterator[Row]:
+    match permit.name.kind:
+        case Kind.MEMBER:
+            card = readable_card(decode(Card, permit.options))
+            for field in ("organisation_key", "node_key", "data_key", "certificate_sha256", "sequence"):
+                yield field.replace("_", " "), str(card[field])
+        case Kind.GRANT:
+            basis = decode(access.Basis, permit.terms)
+            if access.releases_rows(basis):
+                yield "effect", "The recipient can fetch the raw rows of all versions, and their keys."
+            else:
+                yield "effect", "The recipient cannot fetch the rows."
+            yield "under agreement", (basis.agreement or b"").hex()
+        case Kind.AGREEMENT:
+            terms = decode(agreements.Terms, permit.terms)
+            yield "purposes", "; ".join(terms.purposes)
+            yield "operations", ", ".join(operation.name.lower() for operation in terms.operations)
+            yield "conditions", terms.conditions.replace("\n", " ")
+        case Kind.RULE:
+            yield from _rule_terms(permit)
+        case Kind.TASK:
+            task = decode(tasks.Propose, permit.terms)
+            yield "purpose", task.purpose
+            yield "program", task.program.hex()
+            yield "inputs", task.inputs.hex()
+            yield "runs on", ", ".join(source.data for source in task.sources) or "any member's machines"
+
+
+def _rule_terms(permit: Permit) -> Iterator[Row]:
+    rule_set = decode(rules.RuleSet, permit.terms)
+    options = decode(RuleOptions, permit.options)
+    yield "effect", "It grants requests without a person."
+    yield "from height", str(options.from_height)
+    yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
+    for number, line in enumerate(rule_set.lines, start=1):
+        # A line break ends a comment, so it must stay visible.
+        condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
+        yield f"line {number}", f"{line.then.name.lower()} when {condition}"
+    yield "otherwise", rule_set.otherwise.then.name.lower()
+    for number, facts in enumerate(options.data, start=1):
+        yield f"data set {number}", ", ".join(f"{name} = {value!r}" for name, value in asdict(facts).items() if value)
+
+
+def _change(entry: Permit | Stop, delta: float) -> PermitChange:
+    return {
+        "event": _event(entry),
+        "time_ms": entry.time_ms,
+        "person": entry.person,
+        "reason": one_line(entry.reason) if isinstance(entry, Stop) else "",
+        "epsilon": None if entry.limit is None else _epsilon(entry.limit, delta),
+    }
+
+
+def _event(entry: Permit | Stop) -> str:
+    if isinstance(entry, Permit):
+        return "permitted"
+    if entry.limit is not None:
+        return "lowered"
+    return "ended" if entry.keeps_results else "stopped"
+
+
+def _release(release: Release, permit: Permit) -> PermitRelease:
+    cost = sum(charge.amount for charge in release.charges if charge.account == privacy_account(permit))
+    epsilon = _epsilon(cost, _delta(permit)) if cost else None
+    return {"slot": one_line(release.slot), "time_ms": release.time_ms, "epsilon": epsilon}
+
+
+def _delta(permit: Permit) -> float:
+    """A limit holds for every δ. Only a budget records the one at which its owner has stated it."""
+    with suppress(ValueError):
+        if permit.name.kind is Kind.BUDGET and DELTA_MIN <= float(permit.options) <= DELTA_MAX:
+            return float(permit.options)
+    return DEFAULT_DELTA
+
+
+@lru_cache(CACHED_MAX)
+def _epsilon(cost: int, delta: float) -> float:
+    """Each conversion takes milliseconds."""
+    return epsilon_of(cost, delta)

@@ -1,0 +1,254 @@
+"""Who may use this member's data now, according to its own journal."""
+
+import asyncio
+import builtins
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from node.api.approvals import commenting
+from node.api.arguments import check_reason
+from node.api.errors import InvalidArgument
+from node.api.permit_confirmation import Confirmation, prepare, trail_fields
+from node.api.permit_shapes import PermitDetails, PermitSummary
+from node.api.permit_text import details_of, one_line, summary_of
+from node.api.session import Session, run_in_thread
+from node.app.daemon.consent.pending import PendingState
+from node.app.folder.first_approvals import FirstApprovals
+from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of, state_of
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.stops import withdraw
+from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.taking_back import withdrawal_for
+from node.app.folder.permits.unconfirmed import confirmation
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
+from node.base.types import Digest
+from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.ledger.memory import MemoryState
+from node.operator import OperatorError, Outcome
+from node.operator.actor import caller
+
+DELIVERY_WAIT_S: Final = 5.0
+POLL_S: Final = 0.1
+MATCHES_MAX: Final = 5
+_EFFECTS: Final = {
+    Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: lepton permit confirm {id}",
+    Kind.GRANT: "Your access rules no longer grant this data set to that member. Nothing sent is recalled.",
+    Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _View:
+    """The journal, and the ledger with this member's pending withdrawals."""
+
+    shown: Shown
+    claims: list[Permit]
+    is_complete: bool
+    """Whether the claims could be read."""
+
+    @property
+    def replaced(self) -> set[str]:
+        return {claim.name.subject for claim in self.claims if claim.name.kind is Kind.MEMBER}
+
+    def items(self) -> list[Item]:
+        return list(items_of(self.shown.journal, self.claims, _now_ms()))
+
+    def find(self, prefix: str) -> list[Item]:
+        """The items with one id, claims first. A forged record can have the id of any permit."""
+        items = [item for item in self.items() if prefix and item.permit.name.id.startswith(prefix.lower())]
+        ids = sorted({item.permit.name.id for item in items})
+        if not ids:
+            raise InvalidArgument(f"no permit begins with {prefix!r}; to list them: lepton permit list --all")
+        if len(ids) > 1:
+            examples = ", ".join(ids[:MATCHES_MAX])
+            raise InvalidArgument(f"{len(ids)} permits begin with {prefix!r}; use more digits, as in {examples}")
+        return items
+
+
+class Permits:
+    """What this member's own people have allowed. All methods work without the daemon. See docs/permits.md.
+
+    Methods identify a permit by its id or a unique prefix, and raise `InvalidArgument` unless exactly one matches.
+
+    Example::
+
+        for permit in await member.permits.list():
+            print(permit["id"], permit["state"], permit["data"], permit["recipients"])
+        await member.permits.stop("7c01", why="The project has ended.")
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    @property
+    def _folder(self) -> Folder:
+        return Folder(self._session.folder)
+
+    async def list(self, *, all: bool = False) -> builtins.list[PermitSummary]:
+        """List what waits for confirmation, and the permits in force. `all` adds ended ones and the pinned keys."""
+
+        def read() -> tuple[builtins.list[PermitSummary], bool]:
+            with self._view() as view:
+                items = [item for item in view.items() if all or _is_current(item)]
+                replaced = view.replaced
+                return [summary_of(view.shown.journal, item, replaced) for item in items], view.is_complete
+
+        permits, is_complete = await run_in_thread(read)
+        if not is_complete:
+            self._session.say(UNREADABLE)
+        return permits
+
+    async def show(self, permit: str) -> PermitDetails:
+        """Return a permit with its terms, history and releases. One in force precedes a claim with the same id."""
+
+        def read() -> PermitDetails:
+            with self._view() as view:
+                items = view.find(permit)
+                item = next((item for item in items if item.state == "active"), items[0])
+                return details_of(view.shown.journal, item, view.replaced)
+
+        return await run_in_thread(read)
+
+    async def stop(self, permit: str, *, why: str = "") -> Outcome:
+        """End a permit at once, or reject an unconfirmed one. It takes one person, whatever the ledger shows.
+
+        The matching withdrawal is queued for the ledger, where all members can read `why`. The outcome's `code` is
+        `pending` if the ledger has not answered yet, and its `notes` say what remains.
+        """
+        check_reason(why)
+        stopped = await run_in_thread(lambda: self._write_stops(permit, why))
+        notes: builtins.list[str] = []
+        for each, withdrawal in stopped:
+            await self._session.record("permit-stopped", **trail_fields(each), reason=why or None)
+            if withdrawal is not None:
+                await self._queue(withdrawal)
+            notes += _effects(journal_of(self._folder).read(), each)
+        is_pending = False
+        for withdrawal in filter(None, (withdrawal for _, withdrawal in stopped)):
+            if await self._is_delivered(withdrawal):
+                notes += withdrawal.final_notes
+            else:
+                is_pending = True
+                notes += withdrawal.pending_notes(has_effect=True)
+        code = PENDING if is_pending else ""
+        return Outcome(b"", not is_pending, 0, not is_pending, code, "", tuple(map(one_line, notes)))
+
+    async def confirm(self, permit: str, *, comment: str = "") -> Outcome:
+        """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
+
+        It also lifts the stop of a member, or a bar on automatic grants. With `[approvals] people = 2`, it takes effect
+        after `approvals.confirm` by a second person. `comment` goes to the audit trail.
+
+        Raises:
+            InvalidArgument: It doesn't wait for confirmation, or is a job or study, which must be approved again.
+        """
+        prepared = await run_in_thread(lambda: self._prepare(permit))
+        self._session.confirm(prepared.question)
+        with commenting(comment):
+            return await run_in_thread(lambda: prepared.store(self._folder, self._session.settings.approvals.people))
+
+    @contextmanager
+    def _view(self) -> Iterator[_View]:
+        org = self._session.settings.org_id
+        with ExitStack() as stack:
+            try:
+                committed = stack.enter_context(stored_ledger(self._folder))
+                state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(self._folder))
+                shown = Shown(org, state, journal_of(self._folder).read())
+                claims = claims_of(shown)
+            except (OSError, *MALFORMED):
+                # Only the journal is indispensable.
+                shown = Shown(org, MemoryState(), journal_of(self._folder).read())
+                claims = None
+            yield _View(shown, claims or [], is_complete=claims is not None)
+
+    def _prepare(self, prefix: str) -> Confirmation:
+        with self._view() as view:
+            item = view.find(prefix)[0]
+            name = item.permit.name
+            if name.kind in (Kind.JOB, Kind.STUDY):
+                kind = name.kind.name.lower()
+                raise InvalidArgument(
+                    f"a {kind} cannot be confirmed, because the ledger lacks your data and options; approve it again "
+                    f"with them: lepton {kind} approve {name.id[:12]} --data FILE"
+                )
+            if not view.is_complete:
+                raise InvalidArgument(UNREADABLE)
+            permit = next((claim for claim in view.claims if claim.name == name), None)
+            if permit is None and name.kind is Kind.AUTOMATIC and item.state == "stopped":
+                permit = item.permit
+            if permit is None:
+                raise InvalidArgument(
+                    f"{label_of(name)} is {item.state}, and does not wait for confirmation; to see what does: "
+                    "lepton permit list"
+                )
+            return prepare(view.shown.journal, permit, tuple(confirmation(view.shown, permit)))
+
+    def _write_stops(self, prefix: str, why: str) -> builtins.list[tuple[Permit, Withdrawal | None]]:
+        """Stop everything with this id, and return it with the calls that tell the ledger."""
+        with self._view() as view:
+            # The journal's terms replace a claim's, unless it has only a stop.
+            permits: dict[Name, Permit] = {}
+            for item in view.find(prefix):
+                permits.setdefault(item.permit.name, view.shown.journal.permit(item.permit.name) or item.permit)
+            reason = why or "stopped by its owner"
+            journal_of(self._folder).append(*(Stop(name, reason, person=caller().name) for name in permits))
+            stopped = [(permit, withdrawal_for(view.shown.state, permit, why)) for permit in permits.values()]
+        for name in permits:
+            if name.kind is Kind.PROGRAM:
+                # Imported lazily: slow to load.
+                from node.app.tasks.allowlist import Programs
+
+                Programs(self._folder).forbid(name.subject)
+        ids = {name.id for name in permits}
+        with suppress(OSError):
+            FirstApprovals(self._folder).drop(lambda first: first.decision.subject in ids, "it was stopped")
+        return stopped
+
+    async def _queue(self, withdrawal: Withdrawal) -> None:
+        """Not through the daemon, which would take the ledger's lowest limit for a raise of the stopped budget."""
+        try:
+            await self._session.store_withdrawal(withdrawal)
+        except MALFORMED:
+            withdraw(self._folder, self._session.settings.org_id, MemoryState(), withdrawal)
+
+    async def _is_delivered(self, withdrawal: Withdrawal) -> bool:
+        """Give a running daemon a moment to get the ledger's answer."""
+        files = WithdrawalFiles(self._folder)
+        with suppress(OperatorError, TimeoutError):
+            async with asyncio.timeout(DELIVERY_WAIT_S):
+                while files.has(withdrawal):
+                    await self._session.client.status()
+                    await asyncio.sleep(POLL_S)
+        return not files.has(withdrawal)
+
+
+def confirm_as_second(session: Session, permit: str) -> Outcome:
+    """Repeat a first approver's confirmation. The sign-off refuses it if its content has changed. Blocks."""
+    return Permits(session)._prepare(permit).store(Folder(session.folder), session.settings.approvals.people)
+
+
+def _is_current(item: Item) -> bool:
+    return item.state == "unconfirmed" or (item.state == "active" and item.permit.name.kind is not Kind.MEMBER)
+
+
+def _effects(journal: Journal, stopped: Permit) -> Iterator[str]:
+    """What a stop has done besides ending its permit, and what it has left."""
+    kind = stopped.name.kind
+    if kind in _EFFECTS:
+        yield _EFFECTS[kind].format(id=stopped.name.id[:12])
+    for grant in journal.permits(Kind.GRANT):
+        is_ruled = kind is Kind.RULE and not set(grant.data).isdisjoint(stopped.data)
+        is_same_use = kind in (Kind.GRANT, Kind.AUTOMATIC) and (grant.data, grant.orgs) == (stopped.data, stopped.orgs)
+        if (is_ruled or is_same_use) and state_of(journal, grant, _now_ms()) == "active":
+            advice = f"To end it, run: lepton permit stop {grant.name.id[:12]}"
+            yield f"{grant.orgs[0]} still has a grant for {grant.data[0]}. {advice}"
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
