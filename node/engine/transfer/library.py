@@ -49,15 +49,17 @@ class Library:
                     self._open.popitem(last=False)
         return stored
 
-    def is_retired(self, registered: DataSet) -> bool:
+    def is_retired(self, data: str, registered: DataSet) -> bool:
         """Whether this is one of this member's versions from which it has excluded persons, or may have."""
-        if registered.owner != self._org:
+        if data_owner(data) != self._org:
             return False
-        return self._vault().exclusions.retired_by(registered.commitment) is not None or self.is_paused(registered)
+        return self._vault().exclusions.retired_by(registered.commitment) is not None or self.is_paused(
+            data, registered
+        )
 
-    def is_paused(self, registered: DataSet) -> bool:
+    def is_paused(self, data: str, registered: DataSet) -> bool:
         """Whether this is a version of one of this member's data sets that may have lost an exclusion."""
-        return registered.owner == self._org and self._vault().is_paused(registered.commitment)
+        return data_owner(data) == self._org and self._vault().is_paused(registered.commitment)
 
     def forget(self, data: str, number: int) -> None:
         """Evict a version from the cache."""

@@ -100,7 +100,7 @@ class Sealing:
     async def _is_stored(self, basis_id: Digest, number: int) -> bool:
         basis = access.basis(self._state, basis_id)
         registered = basis and sharing.version(view(self._state, sharing.NAME), basis.data, number)
-        if not basis or not registered or self._library.is_retired(registered):
+        if not basis or not registered or self._library.is_retired(basis.data, registered):
             return False
         return bool(await asyncio.to_thread(self._library.own, basis.data, registered))
 
@@ -119,7 +119,7 @@ class Sealing:
             return
         key = self._data_key_of(basis.recipient)
         registered = sharing.version(view(self._state, sharing.NAME), basis.data, number)
-        if key is None or registered is None or self._library.is_retired(registered):
+        if key is None or registered is None or self._library.is_retired(basis.data, registered):
             return
         version = await asyncio.to_thread(self._library.own, basis.data, registered)
         if version is None:

@@ -118,9 +118,9 @@ class Server:
 
     def _why_retired(self, data: str, number: int) -> str | None:
         registered = sharing.version(view(self._state, sharing.NAME), data, number)
-        if registered is not None and self._library.is_paused(registered):
+        if registered is not None and self._library.is_paused(data, registered):
             return f"the owner has paused {data}: try again later"
-        is_retired = registered is not None and self._library.is_retired(registered)
+        is_retired = registered is not None and self._library.is_retired(data, registered)
         return f"the owner no longer serves version {number} of {data}: fetch the latest one" if is_retired else None
 
     def _why_no_member(self, asker: OrgId) -> str | None:
