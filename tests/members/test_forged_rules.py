@@ -1,0 +1,109 @@
+"""An owner honours a rule's grant only if its own copy of the rule allows it, on its own facts."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.base.codec import encode
+from node.core.permits import Kind, Refusal
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import access, agreements, membership, rules, sharing
+from tests.tools.forged_sharing import DATA, SHARING, owner, rule_set
+from tests.tools.sharing import add_rows, fetched, say
+
+pytestmark = pytest.mark.slow
+
+NO_PERMIT = Refusal.NO_PERMIT.value
+
+
+@pytest.fixture
+async def net(tmp_path):
+    async with owner(tmp_path, settings={"approvals": {"people": 2}}) as net:
+        yield net
+
+
+async def deploy(net, condition):
+    await net.decide("rules", "deploy", rules.Deploy(rule_set(condition)))
+    assert (await net.decide("rules", "deploy", rules.Deploy(rule_set(condition)), "second")).accepted
+
+
+async def test_forged_rule_grants_nothing(net):
+    await deploy(net, "requester == 'south'")
+
+    await net.forger.call("west", "rules", "upgrade", rules.Upgrade(rule_set("true"), 0))
+
+    assert await net.refusal(await net.request()) == NO_PERMIT
+    assert net.unconfirmed() == [Kind.RULE, Kind.GRANT]
+
+
+@pytest.mark.parametrize("count", ["granted", "fetched", "granted_all", "fetched_all"])
+async def test_rule_counts_from_the_journal(net, count):
+    await deploy(net, f"counts.{count} < 2")
+    before = net.forger.entries(*SHARING)
+
+    for expected in (None, None, NO_PERMIT):
+        assert await net.refusal(await net.request()) == expected
+        await net.forger.reset(before, *SHARING)
+
+
+async def test_rule_reads_only_agreements_that_the_owner_has_signed(net):
+    await deploy(net, "agreement.present && agreement.in_force")
+    signed, forged = [await say(net.cluster, "north", "agreements", "draft", net.terms()) for _ in range(2)]
+    await say(net.cluster, "west", "agreements", "sign", agreements.Sign(signed))
+    await net.forger.call("west", "agreements", "sign", agreements.Sign(forged))
+    wider = replace(net.terms(), parties=("north", "south", "west"))
+    signatures = tuple(agreements.Signed(org, 0) for org in wider.parties)
+    await net.forger.change(
+        f"agreements/agreement/{signed.hex()}", agreements.Agreement, terms=wider, signed=signatures
+    )
+
+    assert await net.refusal(await net.request(agreement=signed)) is None
+    assert await net.refusal(await net.request(agreement=forged)) == NO_PERMIT
+    assert await net.refusal(await net.request("south", agreement=signed), "south") == NO_PERMIT
+
+
+async def test_rule_reads_the_description_that_the_owner_has_registered(net, tmp_path):
+    await deploy(net, "data.version == 2")
+    await add_rows(net.cluster, DATA, "age\n2\n", tmp_path)
+    assert await net.refusal(await net.request()) is None
+    await add_rows(net.cluster, DATA, "age\n3\n", tmp_path)
+
+    await net.forger.change(f"sharing/data/{DATA}", sharing.DataSet, number=2)
+
+    assert await net.refusal(await net.request()) == NO_PERMIT
+
+
+async def test_revocation_bars_the_requester_from_automatic_grants(net):
+    await deploy(net, "true")
+    revoked, spare = await net.request(), await net.request()
+
+    assert (await net.decide("access", "revoke", access.Revoke(revoked, ""))).accepted
+
+    assert await net.refusal(spare) == Refusal.STOPPED.value
+    assert await net.refusal(await net.request()) == NO_PERMIT
+    assert await net.refusal(await net.request("south"), "south") is None
+
+
+async def test_one_person_closes_a_rule_for_good(net):
+    await deploy(net, "true")
+    before = net.forger.entries(*SHARING)
+
+    outcome = await net.decide("rules", "upgrade", rules.Upgrade(rule_set("true", rules.Outcome.REFUSE), 0))
+    await net.forger.reset(before, *SHARING)
+
+    assert outcome.accepted
+    assert await net.refusal(await net.request()) == NO_PERMIT
+
+
+async def test_member_admitted_after_the_rule_needs_one_confirmation(net):
+    await deploy(net, "true")
+    late = await net.cluster.add("late")
+    for org in ("east", "north", "south"):
+        await net.cluster[org].submit("membership", "support", encode(membership.Support(membership.Admit(late.card))))
+    await net.cluster.until(lambda: "late" in members_at_head(late.up.store.state).keys)
+    assert await net.refusal(await net.request("late"), "late") == NO_PERMIT
+
+    net.confirm(Kind.AUTOMATIC)
+
+    assert (await fetched(late, DATA))["state"] == "here"
+    assert await net.refusal(await net.request("late"), "late") is None
