@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
-from node.app.folder.approved_data import read_selection
+from node.app.folder.permits.approvals import read_selection
 from node.app.folder.settings import Folder
 from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest
@@ -35,7 +35,7 @@ def with_approved_codes(
         if given.missing or given.real:
             raise InvalidArgument(describe_inapplicable(hints))
         return tuple(hints)
-    if job is None or (selection := read_selection(Folder(folder).approvals, job)) is None:
+    if job is None or (selection := read_selection(Folder(folder), job)) is None:
         return tuple(hints)
     approved = parse_read_as(selection.read_as)
     names = [column.name for column in recipe.columns]

@@ -42,7 +42,8 @@ async def approved_data_of(
 ) -> AsyncIterator[tuple[Path, tuple[str, ...]]]:
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
-    from node.app.folder import approved_data
+    from node.app.folder import approved_data, selections
+    from node.app.folder.permits.approvals import read_selection
     from node.edge.vault.exclusions import retired_by
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
@@ -55,13 +56,13 @@ async def approved_data_of(
     # The ledger's fingerprint identifies the approval if there were several.
     records = (other["contributors"].get(org) for other in (version, *await session.client.models(id_)))
     fingerprint = next((Digest(bytes.fromhex(record["data"])) for record in records if record), None)
-    selection = await run_in_thread(lambda: approved_data.read_selection(folder.approvals, id_, fingerprint))
+    selection = await run_in_thread(lambda: read_selection(folder, id_, fingerprint))
     if selection is None:
-        raise InvalidArgument(f"{folder.approvals} has no record of this job's data; restore it from a backup")
-    data = selection.data if isinstance(selection, approved_data.SelectedDataSet) else selection.path
+        raise InvalidArgument(f"{folder.permits} has no record of this job's data; restore it from a backup")
+    data = selection.data if isinstance(selection, selections.SelectedDataSet) else selection.path
     await session.require_record("data-read-locally", data=data, job=id_, fingerprint=fingerprint)
     with ExitStack() as stack:
-        if isinstance(selection, approved_data.SelectedDataSet):
+        if isinstance(selection, selections.SelectedDataSet):
             rows = approved_data.decrypted(await session.vault(), selection)
             path = await run_in_thread(lambda: stack.enter_context(rows))
         elif name := retired_by(folder.vault, selection.commitment):
@@ -69,5 +70,5 @@ async def approved_data_of(
         else:
             path = folder.root / selection.path
             path = path.resolve() if path.is_dir() else path
-            await run_in_thread(lambda: approved_data.require_unchanged(path, selection))
+            await run_in_thread(lambda: selections.require_unchanged(path, selection))
         yield path, selection.read_as

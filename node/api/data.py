@@ -448,11 +448,12 @@ class Data:
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
             return (), ()
-        org, approvals = self._session.settings.org_id, Folder(self._session.folder).approvals
+        org = self._session.settings.org_id
+        folder = Folder(self._session.folder)
         with closing(SqliteReader(ledger, frozen=True)) as state:
-            ending = tuple(uses_of(state, org, approvals, version.data, version.root))
+            ending = tuple(uses_of(state, org, folder, version.data, version.root))
             pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(Folder(self._session.folder)))
-            return ending, tuple(remaining_uses(pending, org, approvals, version, stored))
+            return ending, tuple(remaining_uses(pending, org, folder, version, stored))
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:

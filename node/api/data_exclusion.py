@@ -243,7 +243,7 @@ def _survey(
             survey.tables.add((version.plain_bytes, table.sha256()))
     if survey.matches is not None and survey.matches.found:
         survey.retired |= {version.root for version in stored}
-    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder.approvals))
+    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder))
     return survey
 
 
@@ -252,9 +252,7 @@ def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) ->
         return []
     org = session.settings.org_id
     with closing(SqliteReader(folder.ledger, frozen=True)) as state:
-        uses = (
-            use for each in sorted(fingerprints) for use in uses_of(state, org, folder.approvals, version.data, each)
-        )
+        uses = (use for each in sorted(fingerprints) for use in uses_of(state, org, folder, version.data, each))
         return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
 
 

@@ -99,7 +99,7 @@ def retire(
     """Store the record with these tables retired, and rule out all their copies. Returns those fingerprints."""
     exclusions = replace(exclusions, retired=tuple(dict.fromkeys([*exclusions.retired, *tables])))
     vault.exclusions.keep(name, exclusions)
-    copies = set(copies_of(exclusions.retired, vault, folder.approvals))
+    copies = set(copies_of(exclusions.retired, vault, folder))
     for fingerprint in copies:
         vault.exclusions.retire(fingerprint, name)
     return copies
@@ -160,7 +160,7 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
         # Before the version exists, so that it is never used without this record.
         record = replace(exclusions, filtered=(*exclusions.filtered, made), seen=exclusions.seen | matches.seen)
         retire(vault, folder, name, record, [(table.source.size_bytes, made.parent)])
-        _carry_history(StudyRecords(folder.approvals, vault.sealer), made, matches)
+        _carry_history(StudyRecords(folder, vault.sealer), made, matches)
         version = add_version(content)
         filtered = (*exclusions.filtered, replace(made, root=version.root))
         vault.exclusions.keep(name, replace(vault.exclusions.read(name), filtered=filtered))

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from node.api.data_filtering import find_excluded, stored_content, stored_table, without_excluded
-from node.app.folder.approved_data import fingerprint_of, read_selection
+from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import StudyRecords
 from node.app.folder.successors import data_set_of, source_of, successor_of
@@ -78,10 +79,10 @@ def _open_approvals(folder: Folder, org: OrgId) -> Iterator[tuple[Digest, Digest
 
 
 def _version_to_copy(vault: Vault, folder: Folder, name: str, study: Digest, approved: Digest) -> Version | None:
-    selection = read_selection(folder.approvals, study, approved)
+    selection = read_selection(folder, study, approved)
     if selection is None or not vault.exclusions.retired_by(fingerprint_of(selection) or approved):
         return None
-    table = StudyRecords(folder.approvals, vault.sealer).choices(study, approved).sha256
+    table = StudyRecords(folder, vault.sealer).choices(study, approved).sha256
     if data_set_of(vault, selection, table) != name or successor_of(vault, name, table) is not None:
         return None
     return source_of(vault, name, table)

@@ -2,12 +2,12 @@
 
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
 from node.app.daemon.queries.grants import read_grants
-from node.app.folder.approved_data import fingerprint_of, read_selection
+from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import fingerprint_of
+from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal
 from node.app.tasks.policy import versions_read
 from node.base.codec import encode
@@ -18,7 +18,6 @@ from node.ledger.contracts import studies, tasks, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState
 from node.ledger.contracts.training import JobState
-from node.ml.ports import LearnerError
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +32,11 @@ class Use:
     """The effect of an exclusion of persons, if that is another."""
 
 
-def uses_of(state: StateReader, org: OrgId, approvals: Path, data: str, root: Digest) -> Iterator[Use]:
+def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Digest) -> Iterator[Use]:
     """The uses of the version of `owner/name` with this fingerprint."""
     jobs = view(state, training.CONTRACT)
     for job in filter(None, (training.job(jobs, id_) for id_ in training.job_ids_beginning(jobs, ""))):
-        is_read = any((approval.org, approval.data) == (org, root) for approval in job.approvals)
+        is_read = any(own.org == org and _data_of(folder, job.id, own.data) == root for own in job.approvals)
         name = f"job {job.id.hex()[:8]} ({job.name})"
         if is_read and job.state is JobState.PROPOSED:
             refusal = Withdrawal(training.CONTRACT, "refuse", encode(training.Refuse(job.id, "")))
@@ -50,7 +49,7 @@ def uses_of(state: StateReader, org: OrgId, approvals: Path, data: str, root: Di
         if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None:
             name = f"study {study.id.hex()[:8]} ({study.terms.name})"
             pause = f"This pauses {name} until an approver runs: lepton study approve {study.id.hex()[:8]}"
-            if _data_of(approvals, study.id, approval.data) == root:
+            if _data_of(folder, study.id, approval.data) == root:
                 yield Use(name, f"This member answers no more queries in {name}.", pause=pause)
     book = view(state, tasks.NAME)
     for id_ in tasks.active(book):
@@ -60,20 +59,19 @@ def uses_of(state: StateReader, org: OrgId, approvals: Path, data: str, root: Di
             yield Use(name, f"This member runs and releases nothing more for {name}.")
 
 
-def _data_of(approvals: Path, study: Digest, approved: Digest) -> Digest:
-    """A study that was resumed after an exclusion has other data than the ledger says."""
-    with suppress(LearnerError):
-        if (selection := read_selection(approvals, study, approved)) is not None:
-            return fingerprint_of(selection) or approved
-    return approved
+def _data_of(folder: Folder, id_: Digest, approved: Digest) -> Digest:
+    """After a resumption or a repeated approval, the data has another fingerprint than the ledger says."""
+    if (selection := read_selection(folder, id_, approved)) is None:
+        return approved
+    return fingerprint_of(selection) or approved
 
 
 def remaining_uses(
-    state: StateReader, org: OrgId, approvals: Path, deleted: Version, stored: Sequence[Version]
+    state: StateReader, org: OrgId, folder: Folder, deleted: Version, stored: Sequence[Version]
 ) -> Iterator[str]:
     """Notes on what deleting one of the `stored` versions does not end: the others, and the grants of the data set."""
     for other in (version for version in stored if version.number != deleted.number):
-        users = ", ".join(use.name for use in uses_of(state, org, approvals, other.data, other.root))
+        users = ", ".join(use.name for use in uses_of(state, org, folder, other.data, other.root))
         command = f"lepton data remove {shlex.quote(other.data)} --version {other.number}"
         in_use = f", in use by {users}" if users else ""
         yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: {command}"

@@ -22,7 +22,8 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
         yield path
         return
     # Imported lazily: loads the vault.
-    from node.app.folder.approved_data import SelectedDataSet, decrypted
+    from node.app.folder.approved_data import decrypted
+    from node.app.folder.selections import SelectedDataSet
 
     vault = await session.vault()
     latest = vault.records.version(path.name)

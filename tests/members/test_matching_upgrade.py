@@ -1,12 +1,12 @@
 """An approval from before 0.5.0 keeps its rule for matching cells, because its row count is on the ledger."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
-from node.app.folder.approved_data import read_selection
+from node.app.folder.permits.approvals import read_selection
 from node.operator import OperatorRefusal
+from tests.members.test_approved_terms import shown_study
 from tests.tools.coded_rows import LOGISTIC, job_of
 from tests.tools.study_cluster import PLAN, study_cluster, write_rows
 from tests.tools.tree_jobs import tree_members
@@ -14,15 +14,7 @@ from tests.tools.tree_jobs import tree_members
 pytestmark = pytest.mark.slow
 
 AS_BEFORE = ("matching=0.4",)
-
-
-def rewrite_as_released(folder, id_):
-    """Turn the record of an approval with `AS_BEFORE` into the one that 0.4.0 writes."""
-    path = folder.approvals / f"{id_}.json"
-    record = json.loads(path.read_text())
-    record = record.get("with_hints", record)
-    del record["matching"]
-    path.write_text(json.dumps(record | {"read_as": []}))
+"""The hint that the import gives such an approval's selection."""
 
 
 async def test_a_running_job_keeps_its_rows_and_its_continuation_gets_the_new_rule(tmp_path):
@@ -33,7 +25,6 @@ async def test_a_running_job_keeps_its_rows_and_its_continuation_gets_the_new_ru
             network.files[org].write_text("weight,age,ill\n" + "".join(rows))
         id_, m1 = await network.propose(job_of(LOGISTIC | {"label": label})), network.clients["m1"]
         await m1.jobs.approve(id_, "rows.csv", read_as=AS_BEFORE)
-        rewrite_as_released(network.cluster["m1"].folder, id_)
         await network.restart("m1")
         await network.clients["m2"].jobs.approve(id_, "rows.csv")
         job, m1 = await network.ended(id_), network.clients["m1"]
@@ -57,9 +48,9 @@ async def test_a_running_study_keeps_its_levels_and_its_amendment_gets_the_new_r
         write_rows(m1, [(20 + at, at / 7, ("4.1", "4.10", "A1")[at % 3], at % 2) for at in range(60)])
         study = await net.propose(plan)
         await net.approve("m1", read_as=AS_BEFORE)
-        commitment, records = read_selection(m1.folder.approvals, study).commitment, net.calls("m1").data._records
-        records.keep_choices(study, commitment, replace(records.choices(study, commitment), read_as=()))
-        rewrite_as_released(m1.folder, study.hex())
+        selection, records = read_selection(m1.folder, study), net.calls("m1").data._records
+        choices = replace(records.choices(study, selection.commitment), read_as=())
+        records.keep_approval("m1", shown_study(net), replace(selection, read_as=AS_BEFORE), choices)
         await net.cluster.kill("m1")
         await net.cluster.restart("m1")
 

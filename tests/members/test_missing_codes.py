@@ -29,7 +29,7 @@ def model_of(job):
 
 
 def files_with(text, folder):
-    return {path.parent.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
+    return {path.name for path in folder.rglob("*") if path.is_file() and text in path.read_bytes()}
 
 
 @pytest.mark.parametrize(("recipe", "in_vault"), [(LOGISTIC, False), (TREES, True)], ids=["file", "trees in vault"])
@@ -69,7 +69,7 @@ async def test_declared_codes_give_the_model_of_a_clean_file_after_a_restart(tmp
 
         assert "your data is read with --missing ill=9 --missing weight=999, as before" in outcome.notes
         assert (await m1.jobs.get(continued.id))["rows"]["m1"] == clean["rows"]["m1"]
-        assert files_with(b"weight=999", folder) == {"approvals"}
+        assert files_with(b"weight=999", folder) == {"permits.sqlite"}
         assert files_with(b"weight=999", network.cluster["m2"].folder.root) == set()
 
 

@@ -146,9 +146,7 @@ async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
         assert "can expose the excluded persons" in " ".join(outcome.notes)
         assert "rows@1" not in " ".join(outcome.notes)
         vault = held_vault(m2)
-        history = StudyRecords(m2.folder.approvals, vault.sealer).history(
-            sha256_of(vault, vault.records.version("rows"))
-        )
+        history = StudyRecords(m2.folder, vault.sealer).history(sha256_of(vault, vault.records.version("rows")))
         assert [row_sets.decode_record(record).rows for record in history.cohorts] == [(1 << 68) - 1]
         assert history.owners == (("m1", "m2"),)
 

@@ -13,7 +13,6 @@ from node.app.folder.approved_data import ApprovedRows
 from node.authoring.files.jobfile import JobFileError, JobProposal
 from node.base.types import ZERO_DIGEST, OrgId
 from node.cli.main import lepton
-from node.edge.telemetry import SystemClock
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Aggregation, Approve, JobOptions, JobState, JobTerms, Used, job
@@ -164,7 +163,7 @@ async def test_the_daemon_compares_the_units_even_if_the_ledger_has_charged_the_
         id_ = await propose(cluster, ID)
         approval = Approve(bytes.fromhex(id_), ZERO_DIGEST, 10, (Used(DATA, 1, None),))
         await say(cluster, M1, "training", "approve", approval)
-        rows = ApprovedRows(M1, cluster[M1].folder, cluster[M1].up.store.state, SystemClock(), SimpleNamespace)
+        rows = ApprovedRows(cluster[M1].up.gate, cluster[M1].folder, cluster[M1].up.store.state, SimpleNamespace)
         honest = job_of(cluster, id_)
 
         # What a snapshot from a dishonest quorum could contain.

@@ -7,6 +7,7 @@ import pytest
 from node.ledger.contracts import studies
 from node.operator import OperatorRefusal, StudyOptions
 from tests.members.test_web import dashboard
+from tests.tools.approvals import lose_approval
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import PLAN, rows_of, study_cluster, write_rows
 
@@ -292,8 +293,7 @@ async def test_approval_warns_that_a_lost_record_had_options():
     async with study_cluster(1, analyst=False) as net:
         first = await net.propose()
         await net.approve("m1", choices={"omit": ["score"]})
-        for path in net.cluster["m1"].folder.approvals.glob(f"{first.hex()}*"):
-            path.unlink()
+        lose_approval(net.cluster["m1"].folder, first)
 
         await net.propose(amends=first)
 
@@ -315,8 +315,7 @@ async def test_approval_does_not_claim_that_the_data_differs_if_the_record_is_lo
     async with study_cluster(2, analyst=False) as net:
         first = await net.start()
         await net.run()
-        for path in net.cluster["m1"].folder.approvals.glob(f"{first.hex()}*"):
-            path.unlink()
+        lose_approval(net.cluster["m1"].folder, first)
 
         await net.propose(amends=first)
 

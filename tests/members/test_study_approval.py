@@ -11,6 +11,7 @@ from node.engine.training.algorithms.statistics import OWN_CELLS
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts import studies
 from node.operator import OperatorRefusal, StudyOptions
+from tests.tools.approvals import approvals_of
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import ANALYST, WAIT_S, rows_of, study_cluster, write_rows
 
@@ -47,6 +48,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
             with pytest.raises(OperatorRefusal, match=reason):
                 await net.calls(org).approve(study, options)
         assert not list(net.cluster["m1"].folder.approvals.iterdir())
+        assert not approvals_of(net.cluster["m1"].folder)
         assert net.read("m1", "studies")[0]["awaited"] == ["m1"]
         assert pending_approvals(net.cluster["m1"].up.store.state, "m1")["study"] == 1
 

@@ -1,7 +1,6 @@
 """The Python client and the commands of studies, on members in this process."""
 
 import asyncio
-import json
 import re
 import shlex
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -11,6 +10,7 @@ from typer.testing import CliRunner
 
 from node.analytics.errors import AnalyticsError
 from node.api import DaemonRefused, InvalidArgument, QueryBlocked, QueryFailed
+from node.app.folder.permits.approvals import read_selection
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.tools.sharing import client
@@ -219,5 +219,5 @@ async def test_a_study_records_its_table_relative_to_the_members_folder():
 
         await net.approve("m1", str(folder.root / "rows.csv"))
 
-        assert json.loads((folder.approvals / f"{study.hex()}.json").read_text())["path"] == "rows.csv"
+        assert read_selection(folder, study).path == "rows.csv"
         assert (await net.ended(await net.ask()))["state"] == "done"

@@ -10,6 +10,7 @@ from node.cli.main import lepton
 from node.ledger.contracts import studies
 from node.operator import DaemonRefused, OperatorRefusal
 from tests.members.test_web import dashboard
+from tests.tools.approvals import lose_approval
 from tests.tools.sharing import client, use_held_keys
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
@@ -46,8 +47,7 @@ async def test_without_its_record_an_owner_says_that_it_cannot_tell_tables_apart
     async with study_cluster(2, analyst=False) as net:
         first, m1 = await net.start(), net.cluster["m1"]
         await net.run()
-        for path in m1.folder.approvals.glob(f"{first.hex()}*"):
-            path.unlink()
+        lose_approval(m1.folder, first)
         await net.propose(owners=("m1",))
         write_rows(m1, rows_of("m3"), "unrelated.csv")
 

@@ -31,6 +31,7 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
 from tests.members.test_web_jobs import proposed
 from tests.members.test_web_studies import confirmed
+from tests.tools.approvals import approvals_of
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.sharing import add_rows, client, say
 from tests.tools.study_cluster import DAY_MS, rows_of, study_cluster, write_rows
@@ -78,7 +79,7 @@ async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restar
             )
             assert (FirstApprovals(member.folder).all(), len(events(member, "approved-first"))) == (stored, 1)
             assert (await m1.studies.get(study))["awaited"] == ["m1"]
-            assert not list(member.folder.approvals.glob(f"**/{study}*"))
+            assert not approvals_of(member.folder)
         await net.cluster.kill("m1")
         await net.cluster.restart("m1")
         async with client(member) as m1:
@@ -176,7 +177,7 @@ async def test_the_proposer_of_a_job_is_neither_approver_and_the_job_trains_with
         with pytest.raises(DaemonRefused, match="looks like a missing-value code"):
             await by(ANA, m1.jobs.approve(job, "rows.csv"))
         first = await by(ANA, m1.jobs.approve(job, "rows.csv", missing=["weight=999"]))
-        assert not list(network.cluster["m1"].folder.approvals.glob(f"{job}*"))
+        assert not approvals_of(network.cluster["m1"].folder)
         for call in (
             m1.jobs.approve(job, "rows.csv"),
             m1.approvals.confirm(job),

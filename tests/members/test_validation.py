@@ -8,7 +8,6 @@ import pytest
 from sklearn.metrics import brier_score_loss, roc_auc_score
 
 from node.api.validation import validation_query
-from node.app.folder.commitments import WITH_HINTS
 from node.authoring.files.jobfile import JobProposal
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
@@ -17,6 +16,7 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST
+from tests.tools.approvals import change_hints
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
@@ -129,10 +129,7 @@ async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
 async def test_a_site_does_not_score_a_code_that_an_older_release_approved():
     async with study_cluster() as net:
         job = await train(net, coded="m2", hints=("real=age=999", "missing=ill=9"))
-        approval = net.cluster["m2"].folder.approvals / f"{job['id']}.json"
-        stored = json.loads(approval.read_text())
-        stored[WITH_HINTS]["read_as"].remove("real=age=999")
-        approval.write_text(json.dumps(stored))
+        change_hints(net.cluster["m2"].folder, bytes.fromhex(job["id"]), ("missing=ill=9",))
         study = await net.start(kinds=("validate",))
 
         summary = await net.ended(await net.ask(validation_query(job)))

@@ -114,7 +114,7 @@ class MemberNode(LedgerNode):
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
-        rows = ApprovedRows(self.org, self._folder, self._pending, clock, self._vault, self.auditor.on_job)
+        rows = ApprovedRows(self.gate, self._folder, self._pending, self._vault, self.auditor.on_job)
         self._gate = ConsentGate(
             self.org, self._pending, rows, Programs(self._folder), self._task_exits, self._follower.is_catching_up
         )
@@ -131,7 +131,7 @@ class MemberNode(LedgerNode):
         sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
-        records, memory_mb = StudyRecords(self._folder.approvals, sealer), self._settings.learning.memory_mb
+        records, memory_mb = StudyRecords(self._folder, sealer), self._settings.learning.memory_mb
         held_out = HeldOutScores(self.org, self.store.state, learner, rows, lambda: self.training.results)
         study_data = StudyData(self.org, self._pending, clock, rows, records, egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)

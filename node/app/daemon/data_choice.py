@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from node.app.daemon.transfers import grants_for_data
-from node.app.folder.approved_data import SelectedDataSet
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -72,6 +72,15 @@ class DataChooser:
             grant = None if own else self._find_grant(data, version, requested, purpose)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
+
+    async def number_of(self, data: str, root: Digest) -> int | None:
+        """The vault's number for the version with this fingerprint, if it has that."""
+        try:
+            records, name = self._vault().records_of(data)
+            version = await asyncio.to_thread(records.find, name, root)
+        except VaultError as error:
+            raise OperatorRefusal(str(error)) from error
+        return None if version is None else version.number
 
     def _local_version(self, data: str, registered: Mapping[Digest, int], number: int | None) -> Version:
         """The version with this number, or the latest. If any version is registered, only those count. Blocking."""

@@ -17,10 +17,8 @@ from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, re
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
-from node.app.folder.approved_terms import keep_terms
 from node.app.folder.halt import write_halt
-from node.app.folder.permits.approvals import job_permit
-from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.approvals import approval_in
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
@@ -232,12 +230,12 @@ class Backend:
                 prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
         except AwaitsSecond as first:
             return first.outcome
+        except OSError as error:
+            raise OperatorRefusal(f"cannot approve the job: {error}") from error
+        if approval_in(job, self._org) is not None:
+            return Outcome(b"", True, self._engine.replica.height, True, "", "", prepared.notes)
         method, payload = "approve", encode(prepared.approve)
         try:
-            await asyncio.to_thread(keep_terms, self._folder.approvals, job)
-            file = journal_of(self._folder)
-            permit = job_permit(file.read(), self._org, job, (data_set,) if data_set else ())
-            await asyncio.to_thread(file.append, permit)
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
             if job.aggregation.secure:

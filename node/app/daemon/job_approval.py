@@ -9,14 +9,17 @@ from functools import partial
 from pathlib import Path
 
 from node.app.daemon.data_choice import DataChooser
-from node.app.daemon.decisions.calls import data_decision, titled
+from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data, keep
+from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.exclusions import zeroed_hints
+from node.app.folder.permits.approvals import approval_in, keep_approval, read_selection
+from node.app.folder.permits.reapprovals import why_other_data
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.jobs.partitions import partition_notes
@@ -86,8 +89,8 @@ class Approvals:
         """The jobs whose data is being checked."""
 
     def require_proposed(self, job: JobView) -> None:
-        """Reject the approval of a job that has started or ended."""
-        if job.state is JobState.PROPOSED:
+        """Reject the approval of a job that has started or ended, unless it confirms the one on the ledger."""
+        if job.state is JobState.PROPOSED or self._rows.is_unconfirmed(job.id):
             return
         state = job.state.name.lower()
         if any(left.org == self._org and left.why == NOT_APPROVED for left in job.left_out):
@@ -116,10 +119,9 @@ class Approvals:
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
                 raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
             committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
-            await asyncio.to_thread(archive_selection, self._folder.approvals, job.id)
-            await asyncio.to_thread(keep, self._folder.approvals, job.id.hex(), committed)
-        charge = charge_summary(self._state, job, "", self._org)
-        approve = Approve(job.id, committed.commitment, statistics.rows)
+            approve = Approve(job.id, committed.commitment, statistics.rows)
+            await asyncio.to_thread(self._keep, job, approve, committed)
+        charge = self._charge(job, "")
         return PreparedApproval(approve, self._notes(statistics, charge))
 
     async def with_data_set(
@@ -138,9 +140,11 @@ class Approvals:
         """
         self._require_not_approved(job)
         self._require_acceptable(job)
-        charge = charge_summary(self._state, job, data, self._org)
+        charge = self._charge(job, data)
         self._require_confirmed_unit(job, unit, privacy.unit_of(self._state, data))
-        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose)
+        own = approval_in(job, self._org)
+        number = None if own is None else await self._chooser.number_of(data, own.data)
+        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
@@ -157,11 +161,12 @@ class Approvals:
                 grant = next((each.basis for each in used if each.basis), b"")
                 sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints)
                 statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
-                await self._rows.keep(job.id, replace(selection, notes=statistics.notes))
+                approve = Approve(job.id, root, statistics.rows, used)
+                await asyncio.to_thread(self._keep, job, approve, replace(selection, notes=statistics.notes))
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
                 await self._rows.release(job.id)
-        return PreparedApproval(Approve(job.id, root, statistics.rows, used), self._notes(statistics, charge))
+        return PreparedApproval(approve, self._notes(statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""
@@ -174,16 +179,27 @@ class Approvals:
                 return ()
             why = self._why_not(job)
             return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
-        try:
-            selection = read_selection(self._folder.approvals, job.id, approved)
-        except LearnerError as error:
-            return (str(error),)
+        selection = read_selection(self._folder, job.id, approved)
         return () if selection is None else selection.notes
+
+    def _charge(self, job: JobView, data: str) -> str:
+        """The ledger has already charged an approval that it shows."""
+        if approval_in(job, self._org) is not None:
+            return ""
+        return charge_summary(self._state, job, data, self._org)
+
+    def _keep(self, job: JobView, approve: Approve, selection: FileCommitment | SelectedDataSet) -> None:
+        """Blocking. Raises `LearnerError`, `OSError`."""
+        if (own := approval_in(job, self._org)) is not None:
+            if why := why_other_data(own, approve):
+                raise OperatorRefusal(why)
+            record_confirmation(self._folder, self._sign_off, job, selection)
+        keep_approval(self._folder, self._org, job, selection)
 
     def _require_not_approved(self, job: JobView) -> None:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
         self._sign_off.require_not_proposer(job.id.hex())
-        if any(approval.org == self._org for approval in job.approvals):
+        if approval_in(job, self._org) is not None and not self._rows.is_unconfirmed(job.id):
             raise OperatorRefusal("you have approved this job already; it starts when all participants approve it")
 
     def _require_acceptable(self, job: JobView) -> None:
@@ -236,7 +252,7 @@ class Approvals:
             raise OperatorRefusal("another attempt to approve this job is still checking its data; wait until it ends")
         self._attempts.add(job.id)
         try:
-            has_rival = await asyncio.to_thread(read_selection, self._folder.approvals, job.id) is not None
+            has_rival = await asyncio.to_thread(read_selection, self._folder, job.id) is not None
             deleted = await self._discard_attempt(job)
             try:
                 yield deleted
@@ -255,6 +271,8 @@ class Approvals:
     async def _discard_attempt(self, job: JobView) -> tuple[str, ...]:
         """A sandbox keeps a replaced file mounted, and a program may have copied rows to its output folder."""
         await self._learner.close(job.id)
+        if job.state is not JobState.PROPOSED:
+            return ()  # The files are those of its rounds so far.
         outputs = job_outputs(self._folder, job.id)
         try:
             had_files = await asyncio.to_thread(lambda: any(outputs.entries()))
@@ -268,7 +286,7 @@ class Approvals:
 
     def _commit(self, job: JobView, path: Path, data: str, hints: Hints) -> FileCommitment:
         """Blocking. Raises `LearnerError`, `DataFolderError`, `OSError`."""
-        previous = read_selection(self._folder.approvals, job.id)
+        previous = read_selection(self._folder, job.id)
         # Reuse the salt, so that repeating a pending approval gives the same commitment and either can be accepted.
         # Other hints may give another row count, so they need a commitment and a record of their own.
         if isinstance(previous, FileCommitment) and (previous.path, previous.read_as) == (data, hints.read_as):

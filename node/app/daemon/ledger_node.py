@@ -230,7 +230,7 @@ class LedgerNode(ABC):
         )
         self.auditor = Auditor(
             Facts(self.org, self._folder, self.store.state),
-            lambda: StudyRecords(self._folder.approvals, FileSealer(*self._keys.data)),
+            lambda: StudyRecords(self._folder, FileSealer(*self._keys.data)),
             is_restored=replica.silence is None,
         )
         self._transactions = Transactions(self.engine, self.submitter, self.auditor)

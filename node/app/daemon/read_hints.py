@@ -1,7 +1,6 @@
 """Chooses the `--read-as` hints of a job's approval: the operator's, or else those that it gave for the same data."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
 from node.app.folder.approved_data import ApprovedRows
@@ -13,7 +12,6 @@ from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
-from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal
 
 
@@ -48,12 +46,10 @@ async def _earlier_hints(
     state: StateReader, org: OrgId, rows: ApprovedRows, job: JobView
 ) -> tuple[str, tuple[str, ...]]:
     for id_ in _lineage(state, org, job):
-        # A damaged record of another job must not block this one.
-        with suppress(LearnerError):
-            if (selection := await rows.selection(id_)) is not None:
-                data = selection.path if isinstance(selection, FileCommitment) else selection.data
-                # A new approval has a new row count, so it needn't keep the earlier rule.
-                return data, tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
+        if (selection := await rows.selection(id_)) is not None:
+            data = selection.path if isinstance(selection, FileCommitment) else selection.data
+            # A new approval has a new row count, so it needn't keep the earlier rule.
+            return data, tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
     return "", ()
 
 

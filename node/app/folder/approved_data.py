@@ -10,61 +10,49 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
-from node.app.folder.approved_terms import why_other_terms
 from node.app.folder.commitments import (
     FileCommitment,
-    commit_data,
-    encode_record,
-    parse_commitment,
-    parse_lists,
-    read_record,
 )
-from node.app.folder.data_links import is_output, relative_name
 from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, why_paused, zeroed_hints
+from node.app.folder.permits.approvals import (
+    OTHER_TERMS,
+    approval_in,
+    find_options,
+    has_other_terms,
+    job_or_study,
+    name_of,
+    read_selection,
+    terms_of,
+)
+from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.reapprovals import is_unconfirmed
+from node.app.folder.permits.shown import Shown
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
+from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
-from node.base.ports import Clock, Entropy, StateReader
+from node.base.ports import Entropy, StateReader
 from node.base.read_hints import zeroed_counts
 from node.base.table_formats import TABLE_KINDS
-from node.base.types import Digest, OrgId
-from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.base.types import Digest
+from node.core.permits import Kind, Output, Refusal
+from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import has_exclusions, retired_by
 from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Approval, JobView, why_not_used
+from node.ledger.contracts.training import JobView, why_not_used
 from node.ledger.system import later_ms
 from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError
 
 OPEN_BYTES_MAX = 2 << 30
 """The maximum size of a data set that is decrypted to memory for a job."""
 SPLIT_KEY_BYTES = 32
-_ENDED = ".ended"
-
-
-@dataclass(frozen=True, slots=True)
-class SelectedDataSet:
-    """A data set in the vault that the operator chose for a job."""
-
-    data: str
-    """`owner/name`."""
-    number: int
-    """The version's number in the vault."""
-    root: Digest | None = None
-    """The version's fingerprint, since version numbers can change when the vault is restored. None in old files."""
-    notes: tuple[str, ...] = field(default=(), compare=False)
-    """Warnings about the rows that the operator saw when approving the job."""
-    is_opaque: bool = False
-    """Whether the job's program reads the file itself. It may then be any file, and it keeps its original name."""
-    read_as: tuple[str, ...] = field(default=(), compare=False)
-    """The `--read-as` hints with which the job reads the table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,44 +73,50 @@ class ApprovedRows:
 
     def __init__(
         self,
-        org: OrgId,
+        gate: Gate,
         folder: Folder,
         state: StateReader,
-        clock: Clock,
         vault: Callable[[], Vault],
         record_use: Callable[[JobView], Awaitable[None]] | None = None,
     ) -> None:
         """`vault` opens the member's vault with its current data keys. `record_use` precedes each use."""
         self._record_use = record_use
-        self._org = org
+        self._gate = gate
+        self._org = gate.org
         self._folder = folder
         self._state = state
-        self._clock = clock
         self._vault = vault
         self._open: dict[Digest, _DecryptedFile] = {}
         self._checked: dict[Digest, tuple[int, int, int]] = {}
         """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
         self._records: dict[tuple[str, Digest], Path] = {}
         """The vault's records of versions that were found, by data set and fingerprint."""
-        self._selected: dict[Digest, SelectedDataSet | FileCommitment] = {}
-        """For each job or study, the record of the approval on the ledger."""
         self._lock = threading.Lock()
 
     def why_not(self, job: JobView) -> str | None:
         """Why this member may not train, or None. Also uses the local clock, so that grants expire between blocks."""
         if left := [left.why for left in job.left_out if left.org == self._org]:
             return left[0]
-        now_ms = later_ms(self._state, self._clock.now().wall_ms)
+        now_ms = later_ms(self._state, self._gate.clock.now().wall_ms)
         used = next((approval.used for approval in job.approvals if approval.org == self._org), ())
         refusal = why_not_used(self._state, used, self._org, job.terms.purpose, time_ms=now_ms)
         data_sets = [dataset.data for dataset in used]
         refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
         refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
-        return (why_inconsistent(job) or self.why_other_terms(job)) if refusal is None else refusal.reason
+        return (why_inconsistent(job) or self.why_refused(job)) if refusal is None else refusal.reason
 
-    def why_other_terms(self, shown: JobView | studies.StudyView) -> str | None:
-        """Why the job or study is not the one that the operator approved, or None."""
-        return why_other_terms(self._folder.approvals, shown)
+    def why_refused(self, shown: JobView | studies.StudyView) -> str | None:
+        """Why the journal contradicts a job or study, or None. Opening its rows also needs a permit in force."""
+        journal = self._gate.journal.read()
+        if has_other_terms(journal, shown):
+            return OTHER_TERMS
+        if approval_in(shown, self._org) is not None and journal.stop(name_of(shown)) is not None:
+            return Refusal.STOPPED.value
+        return None
+
+    def is_unconfirmed(self, id_: Digest) -> bool:
+        """Whether the ledger has this member's approval of an open job or study, but the journal has none in force."""
+        return is_unconfirmed(Shown(self._org, self._state, self._gate.journal.read()), id_)
 
     def is_stored(self, data: str, root: Digest) -> bool:
         """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
@@ -153,27 +147,23 @@ class ApprovedRows:
         chosen = self._approved(id_) if has_exclusions(self._folder.vault) else None
         return why_paused(self._folder.vault, self._org, chosen.data) if isinstance(chosen, SelectedDataSet) else None
 
-    def _approved(self, id_: Digest) -> SelectedDataSet | FileCommitment | None:
-        if id_ not in self._selected:
-            study = studies.study(view(self._state, studies.CONTRACT), id_)
-            own = self._own_approval(id_) if study is None else study.approval_of(self._org)
-            # Without a readable record no data is loaded, and the attempt reports why.
-            with suppress(LearnerError, OSError):
-                if own is not None and (selection := read_selection(self._folder.approvals, id_, own.data)):
-                    self._selected[id_] = selection
-        return self._selected.get(id_)
+    def _approved(self, id_: Digest) -> Selection | None:
+        own = approval_in(job_or_study(self._state, id_), self._org)
+        return None if own is None else read_selection(self._folder, id_, own.data)
 
     def deleted(self) -> list[Digest]:
         """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
         return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened)]
 
     async def path(self, job: Digest) -> Path:
-        own = self._own_approval(job)
-        path = await asyncio.to_thread(self._path, job, None if own is None else own.data)
-        # Checked in every round, because the budget may be newer than the approval.
-        await self.require_no_bypass(path, [] if own is None else [dataset.data for dataset in own.used])
-        if (job_view := training.job(view(self._state, training.CONTRACT), job)) is not None and job_view.active:
-            await self.record_use(job_view)
+        shown = training.job(view(self._state, training.CONTRACT), job)
+        if shown is None:
+            raise LearnerError(f"the ledger has no job {job.hex()[:16]}")
+        # A script's last step and a `validate` query read the rows of a job whose permit has expired with it.
+        output = Output.RESULT if shown.state is training.JobState.DONE else Output.INPUT
+        path, _ = await self._open_rows(shown, output)
+        if shown.active:
+            await self.record_use(shown)
         return path
 
     async def record_use(self, job: JobView) -> None:
@@ -183,22 +173,21 @@ class ApprovedRows:
 
     async def selection(self, job: Digest) -> FileCommitment | SelectedDataSet | None:
         """The record of the approval on the ledger, or else of the last attempt. Raises `LearnerError`, `OSError`."""
-        own = self._own_approval(job)
-        return await asyncio.to_thread(read_selection, self._folder.approvals, job, None if own is None else own.data)
+        own = approval_in(job_or_study(self._state, job), self._org)
+        return await asyncio.to_thread(read_selection, self._folder, job, None if own is None else own.data)
 
     async def read_as(self, job: Digest) -> tuple[str, ...]:
         """The hints with which the job reads its table. Raises `LearnerError`, `OSError`."""
         selection = await self.selection(job)
         return () if selection is None else selection.read_as
 
-    async def study_table(self, study: Digest, approved: Digest) -> tuple[Path, tuple[str, ...]]:
-        """The table that this member approved for a study, given its commitment, and the hints that its record implies.
+    async def study_table(self, study: studies.StudyView, advice: str = "") -> tuple[Path, tuple[str, ...]]:
+        """The table that this member approved for a study, and the hints that its record implies.
 
-        Raises `LearnerError`, `OSError`.
+        `advice` is that of `require_no_bypass`. Raises `LearnerError`, `OSError`.
         """
-        path = await asyncio.to_thread(self._path, study, approved, "study")
-        selection = await asyncio.to_thread(read_selection, self._folder.approvals, study, approved)
-        return path, () if selection is None else selection.read_as
+        path, selection = await self._open_rows(study, Output.INPUT, advice)
+        return path, selection.read_as
 
     async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
         """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
@@ -208,11 +197,15 @@ class ApprovedRows:
         """
         if has_exclusions(self._folder.vault):
             await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
-        budgeted = set(privacy.budgeted(self._state, self._org))
+        units = {data: privacy.unit_of(self._state, data) for data in privacy.budgeted(self._state, self._org)}
+        for budget in self._gate.journal.read().permits(Kind.BUDGET):
+            if budget.limit is not None:
+                units[budget.data[0]] = budget.unit
+        budgeted = set(units)
         if charged := budgeted.intersection(declared):
             # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
-            units = {None, *(privacy.unit_of(self._state, data) for data in charged)}
-            budgeted = {data for data in budgeted if privacy.unit_of(self._state, data) not in units}
+            covered = {None, *(units[data] for data in charged)}
+            budgeted = {data for data in budgeted if units[data] not in covered}
         if budgeted:
             await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
 
@@ -247,56 +240,37 @@ class ApprovedRows:
             await self.release(job)
 
     async def choose(self, job: Digest, chosen: SelectedDataSet) -> Path:
-        """Use this data set for the job. Returns the path for the learner. Raises `LearnerError`, `OSError`."""
+        """Open a data set for a person's review, or a task that the gate allows. Raises `LearnerError`, `OSError`."""
         await self.release(job)
         return await asyncio.to_thread(self._decrypted_path, job, chosen)
-
-    async def keep(self, job: Digest, chosen: SelectedDataSet, approved: Digest | None = None) -> None:
-        """Persist the selection, in place of that with the fingerprint `approved` if given. Raises `OSError`."""
-        root = None if chosen.root is None else chosen.root.hex()
-        content = encode_record(
-            {
-                "data": chosen.data,
-                "number": chosen.number,
-                "root": root,
-                "notes": chosen.notes,
-                "opaque": chosen.is_opaque,
-                "read_as": chosen.read_as,
-            }
-        )
-        directory = self._folder.approvals
-        await asyncio.to_thread(make_private_folder, directory)
-        await asyncio.to_thread(archive_selection, directory, job)
-        if approved is not None:
-            path = directory / f"{_selection_name(job, approved)}.json"
-            await asyncio.to_thread(write_atomically, path, content, mode=PRIVATE_MODE)
-        await asyncio.to_thread(write_atomically, directory / f"{job.hex()}.json", content, mode=PRIVATE_MODE)
-        self._selected.pop(job, None)
 
     def _is_gone(self, opened: _DecryptedFile) -> bool:
         return not opened.record.exists() or retired_by(self._folder.vault, opened.root) is not None
 
-    def _own_approval(self, job: Digest) -> Approval | None:
-        job_view = training.job(view(self._state, training.CONTRACT), job)
-        approvals = () if job_view is None else job_view.approvals
-        return next((approval for approval in approvals if approval.org == self._org), None)
-
-    def _path(self, job: Digest, approved: Digest | None, what: str = "job") -> Path:
-        if (self._folder.approvals / f"{job.hex()}{_ENDED}").exists():
-            raise LearnerError(f"the approval of this {what} ended when this member followed a refounding")
-        selection = read_selection(self._folder.approvals, job, approved)
-        match selection:
-            case None if what == "study":
-                raise LearnerError(f"approvals/{job.hex()}.json is missing: restore it, or amend the study")
-            case None:
-                raise LearnerError(
-                    "no data is selected for this job: approve the job with a data file or data set. If you have "
-                    f"approved it, restore approvals/{job.hex()}.json, or run: lepton job leave {job.hex()[:16]}"
-                )
-            case FileCommitment():
-                return self._verified_path(job, selection, what)
-            case SelectedDataSet():
-                return self._decrypted_path(job, selection)
+    async def _open_rows(
+        self, shown: JobView | studies.StudyView, output: Output, advice: str = ""
+    ) -> tuple[Path, Selection]:
+        """The only way to the rows of a job or study. The gate checks recipients when something is sent."""
+        journal = self._gate.journal.read()
+        name = name_of(shown)
+        what = name.kind.name.lower()
+        permit = journal.last(name)
+        own = approval_in(shown, self._org)
+        options = None if own is None else find_options(journal, shown.id, own.data)
+        remedy = f"approve the {what} with a data file or data set: lepton {what} approve {shown.id.hex()[:16]}"
+        if permit is None or own is None or options is None:
+            raise LearnerError(f"no data is selected for this {what}: {remedy}")
+        if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output)):
+            raise LearnerError(f"cannot use the data of this {what}: {refusal.value}")
+        selection = options.selection
+        if isinstance(selection, FileCommitment):
+            path = await asyncio.to_thread(self._verified_path, shown.id, selection, what)
+        else:
+            path = await asyncio.to_thread(self._decrypted_path, shown.id, selection)
+        charged = [used.data for used in own.used if used.data in permit.data and permit.limit is not None]
+        # Checked in every round, because the budget may be newer than the approval.
+        await self.require_no_bypass(path, charged, advice)
+        return path, selection
 
     def _verified_path(self, job: Digest, committed: FileCommitment, what: str) -> Path:
         """The path of a plain file or folder. Raises `LearnerError` if it has changed since the job was approved."""
@@ -317,6 +291,10 @@ class ApprovedRows:
     def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
         with self._lock:
             opened = self._open.get(job)
+            if opened is not None and chosen.root not in (None, opened.root):
+                # A review of other data has used the same id.
+                self._open.pop(job).close()
+                opened = None
             if opened is not None and self._is_gone(opened):
                 fate = "has persons who were excluded" if opened.record.exists() else "has been deleted from the vault"
                 raise LearnerError(f"the version of {chosen.data} that was approved {fate}")
@@ -337,17 +315,6 @@ def decrypted(vault: Vault, chosen: SelectedDataSet) -> Iterator[Path]:
     """Yield the path of a data set that is decrypted to memory. Raises `LearnerError`, `OSError`."""
     with closing(_decrypt(lambda: vault, chosen)) as opened:
         yield opened.link
-
-
-def require_unchanged(path: Path, committed: FileCommitment, what: str = "job") -> None:
-    """Raise `LearnerError` unless the file or folder is readable and as it was when the job was approved."""
-    try:
-        if commit_data(path, committed.path, committed.salt) != committed:
-            raise LearnerError(f"{committed.path} has changed since it was approved for this {what}: restore it")
-    except OSError as error:
-        raise LearnerError(f"cannot read {path}: {error.strerror}") from error
-    except DataFolderError as error:
-        raise LearnerError(str(error)) from error
 
 
 def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _DecryptedFile:
@@ -390,95 +357,6 @@ def split_key(path: Path, entropy: Entropy) -> bytes:
         key = entropy.bytes(SPLIT_KEY_BYTES)
         write_atomically(path, key, mode=PRIVATE_MODE)
         return key
-
-
-def read_selection(
-    approvals: Path, job: Digest, approved: Digest | None = None
-) -> FileCommitment | SelectedDataSet | None:
-    """The data chosen for the job. If there were several approvals, `approved` identifies the one on the ledger.
-
-    Raises `LearnerError` if the selection file is damaged.
-    """
-    earlier = None if approved is None else _read_selection(approvals, _selection_name(job, approved))
-    if earlier is None:
-        return _read_selection(approvals, job.hex())
-    # The same data may have been approved again, with other hints.
-    with suppress(LearnerError):
-        if (latest := _read_selection(approvals, job.hex())) is not None and fingerprint_of(latest) == approved:
-            return latest
-    return earlier
-
-
-def archive_selection(approvals: Path, job: Digest) -> None:
-    """Archive the job's previous data selection before a new one is written.
-
-    The old selection is still needed if the previous approval is the one that gets committed.
-
-    Raises `OSError`, `LearnerError`.
-    """
-    selection = _read_selection(approvals, job.hex())
-    if selection is not None and (data := fingerprint_of(selection)) is not None:
-        (approvals / f"{job.hex()}.json").replace(approvals / f"{_selection_name(job, data)}.json")
-
-
-def end_approvals(approvals: Path) -> None:
-    """Let no job or study read the data selected for it so far, whatever a ledger says. Raises `OSError`.
-
-    A selection is stored before its approval is submitted, and does not bind the chain.
-    """
-    for id_ in {path.stem.partition("-")[0] for path in approvals.glob("*.json")}:
-        write_atomically(approvals / f"{id_}{_ENDED}", b"", mode=PRIVATE_MODE)
-
-
-def fingerprint_of(selection: FileCommitment | SelectedDataSet) -> Digest | None:
-    """What identifies the data in an approval; None in the oldest records."""
-    return selection.commitment if isinstance(selection, FileCommitment) else selection.root
-
-
-def _selection_name(job: Digest, data: Digest) -> str:
-    return f"{job.hex()}-{data.hex()}"
-
-
-def _read_selection(approvals: Path, name: str) -> FileCommitment | SelectedDataSet | None:
-    """Read a selection file; None if there is no such file. Raises `LearnerError` if it is damaged."""
-    path = approvals / f"{name}.json"
-    try:
-        content = read_record(path)
-        if "number" not in content:
-            return _relocated(approvals.parent, parse_commitment(content))
-        root = content.get("root")
-        chosen = None if root is None else Digest(bytes.fromhex(root))
-        is_opaque, (notes, read_as) = content.get("opaque") is True, parse_lists(content)
-        return SelectedDataSet(str(content["data"]), int(content["number"]), chosen, notes, is_opaque, read_as)
-    except FileNotFoundError:
-        return None
-    except (KeyError, TypeError, ValueError) as error:
-        raise LearnerError(
-            f"{path} (the record of this job's approved data) is damaged: restore it from a backup, or delete it and "
-            "approve the job again"
-        ) from error
-
-
-def _relocated(root: Path, committed: FileCommitment) -> FileCommitment:
-    """Releases before 0.5.0 recorded paths as they were typed, which may lead to where the member's folder once was.
-
-    The path's end then names the file. Every use checks the commitment, so a wrong guess cannot substitute other rows.
-    """
-    path = Path(relative_name(root, committed.path))
-    if not path.is_absolute() and ".." not in path.parts:
-        return committed if path == Path(committed.path) else replace(committed, path=path.as_posix())
-    ends = (Path(*path.parts[start:]) for start in range(1, len(path.parts)))
-    candidates = [replace(committed, path=end.as_posix()) for end in ends if _is_data_in(root, end)]
-    if len(candidates) > 1:
-        for candidate in candidates:
-            with suppress(LearnerError):
-                require_unchanged(root / candidate.path, candidate)
-                return candidate
-    return candidates[0] if candidates else committed
-
-
-def _is_data_in(root: Path, name: Path) -> bool:
-    return ".." not in name.parts and os.path.exists(root / name) and not is_output(root, name)
 
 
 def _original_name(vault: Vault, version: Version) -> str:

@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
-from node.app.folder.approved_data import SelectedDataSet, read_selection
+from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.ports import StateReader
@@ -155,7 +156,7 @@ class Facts:
             return {}
         fields: Fields = {"fingerprint": approval.data}
         with suppress(LearnerError, OSError):
-            selection = read_selection(self.folder.approvals, id_, approval.data)
+            selection = read_selection(self.folder, id_, approval.data)
             if isinstance(selection, SelectedDataSet) and selection.root not in (None, approval.data):
                 # The study has resumed on a version without excluded persons, and the ledger doesn't say when.
                 current = {} if self.is_past else {"version": selection.number, "fingerprint": selection.root}

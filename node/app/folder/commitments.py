@@ -8,14 +8,11 @@ import hashlib
 import json
 import os
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from node.base.crypto import digest
-from node.base.documents import read_object
-from node.base.read_hints import LEGACY_MATCHING
 from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.programs.data_folder import scan
@@ -23,11 +20,6 @@ from node.programs.extra_files import digest_of
 
 SALT_BYTES = 32
 FOLDERS_CACHED_MAX = 64
-WITH_HINTS = "with_hints"
-"""The key under which a record with hints is nested. A release that would ignore them then fails to read it."""
-MATCHING = "matching"
-"""The key for the version of the rule that matches categories and missing codes. Records before 0.5.0 lack it."""
-MATCHING_VERSION = 2
 
 _folder_digests: dict[bytes, bytes] = {}
 """The digests of folders' contents, by the digest of their files' metadata. Every round checks its folder again."""
@@ -92,36 +84,5 @@ def keep(folder: Path, name: str, committed: FileCommitment) -> None:
         "path": committed.path,
         "salt": committed.salt.hex(),
         "commitment": committed.commitment.hex(),
-        "notes": committed.notes,
-        "read_as": committed.read_as,
     }
-    write_atomically(folder / f"{name}.json", encode_record(content), mode=PRIVATE_MODE)
-
-
-def changes_rows(read_as: Sequence[str]) -> bool:
-    """Whether a table could be read differently without these hints."""
-    return not all(hint.startswith("real=") for hint in read_as)
-
-
-def encode_record(content: Mapping[str, Any]) -> bytes:
-    """The file that records an approval's data."""
-    content = {**content, MATCHING: MATCHING_VERSION}
-    return json.dumps({WITH_HINTS: content} if changes_rows(content["read_as"]) else content).encode()
-
-
-def read_record(path: Path) -> dict[str, Any]:
-    """Read what `encode_record` made. Raises `OSError`, `TypeError`, `ValueError`."""
-    content = read_object(path.read_bytes())
-    return dict(content.get(WITH_HINTS, content))
-
-
-def parse_commitment(content: Mapping[str, Any]) -> FileCommitment:
-    """Read what `keep` wrote. Raises `KeyError`, `TypeError`, `ValueError`."""
-    salt, commitment = (bytes.fromhex(content[field]) for field in ("salt", "commitment"))
-    return FileCommitment(str(content["path"]), salt, Digest(commitment), *parse_lists(content))
-
-
-def parse_lists(content: Mapping[str, Any]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """The notes and the hints in a record; files from older versions have none. Raises `TypeError`."""
-    notes, read_as = (tuple(map(str, content.get(name, ()))) for name in ("notes", "read_as"))
-    return notes, read_as if MATCHING in content else (*read_as, LEGACY_MATCHING)
+    write_atomically(folder / f"{name}.json", json.dumps(content).encode(), mode=PRIVATE_MODE)

@@ -10,7 +10,10 @@ from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 
-from node.app.folder.commitments import FileCommitment, file_commitment, parse_commitment, read_record
+from node.app.folder.commitments import file_commitment
+from node.app.folder.permits.approvals import approved_files
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.base.limits import GROUP_IDS
 from node.base.read_hints import ZEROED
@@ -30,7 +33,7 @@ def sha256_of(vault: Vault, version: Version) -> Digest:
         return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
 
 
-def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, approvals: Path) -> Iterator[Digest]:
+def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
     """The fingerprints of all own versions and approved files that have one of these sizes and SHA-256s."""
     sizes = {size for size, _ in tables}
     for version in vault.look()[0]:
@@ -39,7 +42,7 @@ def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, approvals: P
             is_candidate = version.received is None and version.plain_bytes in sizes
             if is_candidate and (version.plain_bytes, sha256_of(vault, version)) in tables:
                 yield version.root
-    for approved in _approved_files(approvals):
+    for approved in approved_files(journal_of(folder).read()):
         if any(file_commitment(approved.salt, sha256) == approved.commitment for _, sha256 in tables):
             yield approved.commitment
 
@@ -93,13 +96,6 @@ def _require_no_paused_copy(files: Collection[str], vault: Vault) -> None:
         sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
         if any(os.path.getsize(file) in sizes for file in files):
             raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
-
-
-def _approved_files(approvals: Path) -> Iterator[FileCommitment]:
-    for path in approvals.glob("*.json"):
-        # The others are data sets, or damaged.
-        with suppress(KeyError, TypeError, ValueError):
-            yield parse_commitment(read_record(path))
 
 
 def _sha256(path: Path) -> Digest:

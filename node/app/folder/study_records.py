@@ -1,29 +1,19 @@
 """What a data owner stores about its studies, encrypted: each approval's choices, and how its rows have been used."""
 
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TypeVar
 
 from node.analytics.errors import AnalyticsError
+from node.app.folder.permits.approvals import find_options, keep_approval
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import Selection, fingerprint_of
+from node.app.folder.settings import Folder
+from node.app.folder.study_choices import StudyChoices, open_choices, seal_choices
 from node.base.codec import DecodeError, decode, encode
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.errors import FileError
-
-T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class StudyChoices:
-    """How this member reads its table in a study."""
-
-    sha256: Digest
-    """Of the table's bytes. It identifies the same data in another study, whether as a file or as a data set."""
-    choices: bytes
-    """`node.analytics.data.choices.Choices` as JSON."""
-    read_as: tuple[str, ...]
-    notes: tuple[str, ...]
+from node.ledger.contracts.studies import StudyView
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,48 +27,39 @@ class History:
 
 
 class StudyRecords:
-    """The files, in the folder of approvals. Methods block, and raise `AnalyticsError` and `OSError`."""
+    """Choices are in the journal, and histories in `approvals/`. Methods block; raise `AnalyticsError`, `OSError`."""
 
-    def __init__(self, folder: Path, sealer: Sealer) -> None:
+    def __init__(self, folder: Folder, sealer: Sealer) -> None:
         self.folder = folder
         self._sealer = sealer
 
-    def choices(self, study: Digest, data: Digest) -> StudyChoices:
+    def choices(self, study: Digest, data: Digest | None) -> StudyChoices:
         """The choices of the approval with the commitment `data`."""
-        name = _choices_name(study, data)
-        if (choices := self._read(StudyChoices, name)) is None:
-            raise AnalyticsError(
-                f"approvals/{name} is missing: restore it from a backup, or amend the study and approve it again"
-            )
-        return choices
+        options = find_options(journal_of(self.folder).read(), study, data)
+        return open_choices(self._sealer, study, data, b"" if options is None else options.choices)
 
-    def keep_choices(self, study: Digest, data: Digest, choices: StudyChoices) -> None:
-        """Store the choices before the approval is submitted."""
-        self._write(_choices_name(study, data), encode(choices))
+    def keep_approval(self, org: OrgId, study: StudyView, selection: Selection, choices: StudyChoices) -> None:
+        """Write the study's permit. Also raises `LearnerError`."""
+        own = study.approval_of(org)
+        fingerprint = fingerprint_of(selection) if own is None else own.data
+        assert fingerprint is not None, "only old jobs lack the root"
+        keep_approval(self.folder, org, study, selection, seal_choices(self._sealer, study.id, fingerprint, choices))
 
     def history(self, table: Digest) -> History:
         """The history of the table with this SHA-256."""
-        return self._read(History, _history_name(table)) or History()
-
-    def keep_history(self, table: Digest, history: History) -> None:
-        """Store a table's history before anything that it adds is sent."""
-        self._write(_history_name(table), encode(history))
-
-    def _read(self, kind: type[T], name: str) -> T | None:
+        name = _history_name(table)
         try:
-            return decode(kind, self._sealer.open(name, (self.folder / name).read_bytes()))
+            return decode(History, self._sealer.open(name, (self.folder.approvals / name).read_bytes()))
         except FileNotFoundError:
-            return None
+            return History()
         except (DecodeError, FileError) as error:
             raise AnalyticsError(f"approvals/{name} is damaged: restore it from a backup") from error
 
-    def _write(self, name: str, content: bytes) -> None:
-        make_private_folder(self.folder)
-        write_atomically(self.folder / name, self._sealer.seal(name, content), mode=PRIVATE_MODE)
-
-
-def _choices_name(study: Digest, data: Digest) -> str:
-    return f"{study.hex()}-{data.hex()}.study"
+    def keep_history(self, table: Digest, history: History) -> None:
+        """Store a table's history before anything that it adds is sent."""
+        name = _history_name(table)
+        make_private_folder(self.folder.approvals)
+        write_atomically(self.folder.approvals / name, self._sealer.seal(name, encode(history)), mode=PRIVATE_MODE)
 
 
 def _history_name(table: Digest) -> str:

@@ -6,10 +6,10 @@ Tables are named by their SHA-256. Functions block, and raise `OSError` and `Vau
 from collections import Counter
 from collections.abc import Iterable
 
-from node.app.folder.approved_data import SelectedDataSet
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.exclusions import is_rewritten, sha256_of
+from node.app.folder.selections import SelectedDataSet
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.edge.vault import Vault, VaultError, Version

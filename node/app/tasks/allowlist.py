@@ -9,6 +9,8 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
+from node.app.folder.permits.programs import program_permit
+from node.app.folder.permits.store import journal_of
 from node.app.folder.program_files import extra_files_of, job_logs, job_outputs, private_paths
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
@@ -16,9 +18,9 @@ from node.base.errors import ExplainedError
 from node.base.limits import QUOTA_MB
 from node.base.machine import usable_cores
 from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name, Stop
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.edge.storage.files import sync_folder
 from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.job import JobSpec
@@ -42,10 +44,11 @@ class ProgramRefused(ExplainedError):
 
 
 class Programs:
-    """One member's allowlist. Methods raise `OSError`."""
+    """One member's allowlist: permits in the journal, and their sources in `programs/`. Methods raise `OSError`."""
 
     def __init__(self, folder: Folder) -> None:
         self._folder = folder.programs
+        self._journal = journal_of(folder)
 
     def allow(self, program: Program) -> None:
         """Allow the program in any job or task. Raises `BundleError` for an invalid folder."""
@@ -53,9 +56,12 @@ class Programs:
         files_in(program.source)
         make_private_folder(self._folder)
         write_atomically(self._path(program.digest), program.source.encode(), mode=PRIVATE_MODE)
+        self._journal.append(program_permit(program.digest))
 
     def source_of(self, digest: str) -> str | None:
         """The source of an allowed program, or None."""
+        if digest not in self._digests():
+            return None
         try:
             return self._path(digest).read_bytes().decode()
         except FileNotFoundError:
@@ -63,16 +69,17 @@ class Programs:
 
     def allowed(self) -> list[Path]:
         """The sources of all allowed programs, the newest first."""
-        return sorted(self._folder.glob("*.py"), key=lambda path: path.stat().st_mtime, reverse=True)
+        permits = sorted(self._journal.read().permits(Kind.PROGRAM), key=lambda permit: permit.time_ms)
+        paths = [self._path(permit.name.subject) for permit in reversed(permits)]
+        return [path for path in paths if path.exists()]
 
     def forbid(self, digest: str) -> None:
         """Remove a program from the allowlist. For a built-in task program, remove all its versions."""
         if self._path(digest).exists():
             digest = _lf_digest(self._path(digest))
-        for path in [*map(self._path, _versions(digest)), *self._with_other_line_endings(digest)]:
-            path.unlink(missing_ok=True)
-        if self._folder.exists():
-            sync_folder(self._folder)
+        for each in self._allowed_forms(digest):
+            self._journal.append(Stop(Name.of(Kind.PROGRAM, each), "the program was forbidden"))
+            self._path(each).unlink(missing_ok=True)
 
     def is_allowed(self, program: Program) -> bool:
         """Whether the program is built in or was allowed by the operator."""
@@ -80,8 +87,7 @@ class Programs:
 
     def is_digest_allowed(self, digest: str) -> bool:
         """Whether the operator allowed the program with this SHA-256; for a built-in program, any version."""
-        is_stored = any(self._path(version).exists() for version in _versions(digest))
-        return is_stored or bool(self._with_other_line_endings(digest))
+        return bool(self._allowed_forms(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
         """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that cannot run here."""
@@ -98,9 +104,14 @@ class Programs:
         except (BundleError, RequirementError) as error:
             raise ProgramRefused(str(error)) from error
 
-    def _with_other_line_endings(self, digest: str) -> list[Path]:
+    def _digests(self) -> list[str]:
+        return [permit.name.subject for permit in self._journal.read().permits(Kind.PROGRAM)]
+
+    def _allowed_forms(self, digest: str) -> list[str]:
         """Earlier releases stored a task's program under the digest of its CRLF form."""
-        return [path for path in self._folder.glob("*.py") if path.stem != digest == _lf_digest(path)]
+        versions = _versions(digest)
+        stored = [path for path in map(self._path, self._digests()) if path.exists()]
+        return [path.stem for path in stored if path.stem in versions or _lf_digest(path) == digest]
 
     def _path(self, digest: str) -> Path:
         return self._folder / f"{digest}.py"

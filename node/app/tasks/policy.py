@@ -5,7 +5,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Protocol
 
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
+from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA

@@ -1,12 +1,14 @@
 """Which of an approval's missing codes apply to another file."""
 
-import json
-
 import pytest
 
 from node.api.approved_codes import with_approved_codes
 from node.api.errors import InvalidArgument
+from node.app.folder.permits.approvals import ApprovalOptions, with_options
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
+from node.core.permits import Kind, Name, Permit
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import canonical_json
 from tests.tools.coded_rows import LOGISTIC
@@ -21,9 +23,8 @@ RECIPE = JobSpec.parse(canonical_json({**LOGISTIC, "label": "y", "columns": COLU
 
 
 def hints(root, approved, given=()):
-    (approvals := Folder(root).approvals).mkdir(exist_ok=True)
-    selection = {"data": "ada/rows", "number": 1, "read_as": [f"missing={approved}"]}
-    (approvals / f"{JOB.hex()}.json").write_text(json.dumps(selection))
+    options = ApprovalOptions(SelectedDataSet("ada/rows", 1, read_as=(f"missing={approved}",)), None)
+    journal_of(Folder(root)).append(with_options(Permit(Name.of(Kind.JOB, JOB), "job"), options))
     return with_approved_codes(root, JOB, RECIPE, given, lambda note: None, labelled=True)
 
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
-from node.app.folder.approved_data import end_approvals
+from node.app.folder.permits.approvals import end_work
 from node.app.folder.retirement import NAME_DIGITS, RetiredChain
 from node.app.folder.settings import Folder
 from node.base.types import GENESIS_HEIGHT, Genesis, Height, OrgId, Predecessor, predecessor_of
@@ -43,7 +43,7 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
     def perform() -> None:
         if old.body.digest != chain:
             retired.retire()
-            end_approvals(folder.approvals)
+            end_work(folder)
             retired.choose(chain, signed=GENESIS_HEIGHT if has_never_voted else None)
             retired.switch(genesis, lambda: None)
 

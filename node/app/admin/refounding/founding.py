@@ -8,6 +8,7 @@ from pathlib import Path
 
 from node.app.admin.backup import remove_database
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
+from node.app.folder.permits.approvals import end_work
 from node.app.folder.retirement import NAME_DIGITS, RetiredChain
 from node.app.folder.settings import Folder
 from node.base.crypto import verify
@@ -260,6 +261,9 @@ class Founder:
         write_record(self.file, record)
         if not record.missing(record.endorsements):
             genesis, first = complete(record, successor)
+            if read_genesis(self.folder.genesis).body.digest != genesis.body.digest:
+                # A founder has verified the successor's state, so its models and results stay available.
+                end_work(self.folder, keeps_results=True)
             retired.switch(genesis, partial(_create_ledger, self.folder, genesis, first, successor.writes))
 
 

@@ -9,6 +9,7 @@ from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
 from node.app.folder.permits.endings import ended, missed_withdrawals
+from node.app.folder.permits.reapprovals import completed_studies, settled_attempts
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode
@@ -26,7 +27,7 @@ POLL_S: Final = 1.0
 
 
 class LedgerFollower(Capability):
-    """The only permits that it writes are grants that a stored rule allows, and budgets that restrict."""
+    """The only permits that it writes are those that a stored rule or approval allows, and budgets that restrict."""
 
     def __init__(
         self, org: OrgId, journal: JournalFile, pending: PendingState, clock: Clock, is_stale: Callable[[], bool]
@@ -70,11 +71,13 @@ class LedgerFollower(Capability):
             return
         self._pending.refresh()
         if self._has_gap or self._is_restored:
+            self._write(completed_studies)
             self._write(missed_withdrawals)
             self._write(missed_counts)
         if self._is_restored or self._followed != self._pending.revision:
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
+            self._write(settled_attempts)
             self._write(partial(ended, settled_ms=settled_ms))
         self._has_gap = self._is_restored = False
         self._apply_rules()

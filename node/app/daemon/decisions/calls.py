@@ -5,9 +5,13 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from node.app.folder.approved_data import SelectedDataSet
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision, FirstApprovals, Kind
+from node.app.folder.permits.approvals import name_of
+from node.app.folder.selections import SelectedDataSet
+from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
 from node.app.folder.withdrawals import Withdrawal, grants_nothing
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -55,6 +59,22 @@ def data_decision(
     terms = (*data, *grant, ("options", " ".join(filter(None, options)) or "none"))
     arguments = {**source, "basis": basis.hex(), **arguments}
     return Decision(kind=kind, subject=id_.hex(), title=title, terms=terms, content=content.hex(), arguments=arguments)
+
+
+def record_confirmation(
+    folder: Folder,
+    sign_off: SignOff,
+    work: training.JobView | studies.StudyView,
+    selection: FileCommitment | SelectedDataSet,
+) -> None:
+    """Audit a repeated approval, which has no transaction, and use up its first approval. Raises `OSError`."""
+    kind = name_of(work).kind.name.lower()
+    data = selection.path if isinstance(selection, FileCommitment) else selection.data
+    fields: dict[str, Any] = {kind: work.id, "permit": work.id, "data": data}
+    AuditTrail(folder).require("permit-confirmed", actor=..., **fields)
+    for first in sign_off.first_approvals.all():
+        if (first.decision.kind, first.decision.subject) == (kind, work.id.hex()):
+            sign_off.first_approvals.remove(first.decision)
 
 
 def titled(kind: str, id_: bytes, name: str) -> str:

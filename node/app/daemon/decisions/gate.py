@@ -9,6 +9,8 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.decisions.calls import decision_of, drop_taken_back, is_open
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
+from node.app.folder.permits.reapprovals import is_unconfirmed
+from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import JournalFile
 from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
 from node.app.folder.withdrawals import withdrawal_of
@@ -35,7 +37,7 @@ class DecisionGate(Capability):
 
     def status(self) -> Mapping[str, Any]:
         waiting = self.sign_off.first_approvals.all() if self.sign_off.needs_two else []
-        listed = [_summary(first) for first in waiting if is_open(self.state, self.org, first.decision)]
+        listed = [_summary(first) for first in waiting if self._is_open(first.decision)]
         return {"approvers": 2 if self.sign_off.needs_two else 1, "first_approvals": listed}
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
@@ -88,6 +90,10 @@ class DecisionGate(Capability):
         return None
 
     def _is_open(self, decision: Decision) -> bool:
+        if decision.kind in ("job", "study"):
+            shown = Shown(self.org, self.state, self.journal.read())
+            if is_unconfirmed(shown, Digest(bytes.fromhex(decision.subject))):
+                return True
         return is_open(self.state, self.org, decision)
 
     async def _propose(self, contract: str, method: str, payload: bytes) -> Outcome:

@@ -1,7 +1,7 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import asdict, dataclass, replace
 from itertools import takewhile
 from typing import Any
 
@@ -9,10 +9,15 @@ from node.analytics.data.choices import Choices, option
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
+from node.app.folder.permits.approvals import family_of, has_other_terms, name_of, options_of
+from node.app.folder.permits.shown import Shown, id_in
+from node.app.folder.selections import Selection
+from node.app.folder.study_choices import CODES, DROPS, StudyChoices, flag_of
 from node.authoring.files.plan_changes import changes
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import OrgId
 from node.common.timestamps import iso
+from node.core.permits import Kind, Permit
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import About
@@ -20,41 +25,64 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.operator.study_shapes import StudyComparison
 
-_CODES = ("missing", "real")
-_DROPS = ("drop_incomplete", "drop_undeclared")
 
-Records = Mapping[Digest, tuple[Plan, Choices]]
-"""The plan and this member's choices in each version."""
+@dataclass(frozen=True, slots=True)
+class Earlier:
+    """One of this member's permits for a version of the study."""
+
+    version: StudyView
+    selection: Selection
+    stored: StudyChoices
+    is_stopped: bool
+
+    @property
+    def columns(self) -> Collection[str]:
+        """The names in its plan."""
+        return plan_of(self.version).columns
+
+    @property
+    def is_void(self) -> bool:
+        """Whether it was taken back before the version took effect."""
+        return self.is_stopped and len(self.version.approvals) < len(self.version.terms.owners)
 
 
-def approved_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
-    """The versions that the member approved before this one, newest first. Amendments may branch."""
+def permitted_versions(shown: Shown, study: StudyView) -> list[StudyView]:
+    """The versions with a permit before this one's approval, newest first, with the terms that the journal has."""
     if study.terms.amends is None:
         return []
-    is_decided = study.approval_of(org) is not None
-    return [
-        other
-        for other in studies.studies_of(view(state, studies.CONTRACT), org)
-        if other.origin == study.origin and other.id != study.id and other.approval_of(org) is not None
-        if not is_decided or other.proposed <= study.proposed
-    ]
+    family = family_of(shown.journal, study)
+    versions = []
+    for permit in shown.journal.permits(Kind.STUDY, stopped=True):
+        if permit.name == name_of(study):
+            if study.approval_of(shown.org) is not None:
+                break
+        elif permit.family in ("", family) and (version := _version_of(shown, permit, study)) is not None:
+            versions.append(version)
+    return versions[::-1]
 
 
-def standing_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
-    """The `approved_versions`, except those that the member refused or withdrew from before they took effect."""
-    return [
-        version
-        for version in approved_versions(state, org, study)
-        if version.ended_by != org or len(version.approvals) == len(version.terms.owners)
-    ]
+def _version_of(shown: Shown, permit: Permit, study: StudyView) -> StudyView | None:
+    id_ = id_in(permit.name.subject)
+    own = options_of(permit)
+    version = studies.study(view(shown.state, studies.CONTRACT), id_)
+    if own.study is None:
+        # It was imported without its ledger.
+        if version is None or version.origin != study.origin or has_other_terms(shown.journal, version):
+            return None
+        return version
+    if version is None or version.terms != own.study:
+        version = replace(study, id=id_, terms=own.study, added_levels=(), ended_by=None)
+    return replace(version, about=own.about)
 
 
-def accepted_versions(state: StateReader, org: OrgId, study: StudyView) -> list[StudyView]:
-    """The `approved_versions` that the member never ended.
-
-    Even one that took effect may have been refused before: the ledger doesn't show how long a refusal was pending.
-    """
-    return [version for version in approved_versions(state, org, study) if version.ended_by != org]
+def lost_versions(shown: Shown, study: StudyView, earlier: Sequence[Earlier]) -> list[StudyView]:
+    """The versions that the ledger shows as approved after the last readable permit, such as after a backup."""
+    recorded = {each.version.id for each in earlier}
+    own = studies.studies_of(view(shown.state, studies.CONTRACT), shown.org)
+    approved = [other for other in own if other.origin == study.origin and other.approval_of(shown.org)]
+    if study.id in recorded:
+        return []
+    return list(takewhile(lambda other: other.id not in recorded, approved))
 
 
 def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
@@ -66,34 +94,35 @@ def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyVie
     return next((other for other in later if other.origin == study.origin and other.approval_of(org)), None)
 
 
-def comparisons(state: StateReader, org: OrgId, study: StudyView) -> list[StudyComparison]:
+def comparisons(shown: Shown, study: StudyView) -> list[StudyComparison]:
     """An amendment's changes to its `_baseline`, after those to the later versions that the member may have in mind.
 
     These are the last one that it approved and the amended one, if it has ended them.
     """
-    if (baseline := _baseline(state, org, study)) is None:
+    permitted = permitted_versions(shown, study)
+    if (baseline := _baseline(shown, study, permitted)) is None:
         return []
-    ended = takewhile(lambda version: version.id != baseline.id, approved_versions(state, org, study))
+    ended = takewhile(lambda version: version.id != baseline.id, permitted)
     versions = [version for place, version in enumerate(ended) if place == 0 or version.id == study.terms.amends]
     return [
         {
             "study": version.id.hex(),
-            "ended": version.ended_by == org,
+            "ended": version.ended_by == shown.org,
             "changes": [list(row) for row in _differences(version, study)],
         }
         for version in (*versions, baseline)
     ]
 
 
-def _baseline(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
-    """For an owner, the last of its `accepted_versions`, or else the first version. For others, the amended one."""
+def _baseline(shown: Shown, study: StudyView, permitted: Sequence[StudyView]) -> StudyView | None:
+    """For an owner, the last version that it has approved and not ended, or the first. For others, the amended one."""
     if study.terms.amends is None:
         return None
-    if approved := accepted_versions(state, org, study):
-        return approved[0]
-    return studies.study(
-        view(state, studies.CONTRACT), study.origin if org in study.terms.owners else study.terms.amends
-    )
+    first = study.origin if shown.org in study.terms.owners else study.terms.amends
+    for version in permitted:
+        if version.ended_by != shown.org or version.id == first:
+            return version
+    return studies.study(view(shown.state, studies.CONTRACT), first) or next(iter(permitted), None)
 
 
 def _differences(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
@@ -105,42 +134,51 @@ def _differences(old: StudyView, new: StudyView) -> list[tuple[str, str]]:
         return [*rows, ("plan", "cannot be compared, because one of the two is invalid")]
 
 
-def carried_choices(earlier: Sequence[tuple[Plan, Choices]], plan: Plan) -> Choices:
-    """Earlier choices, newest first, for the columns of `plan`.
+def carried_choices(earlier: Sequence[Earlier], plan: Plan) -> Choices:
+    """The choices of the last permit, for the columns of `plan`. `earlier` is newest first.
 
-    Each column takes those of the last version that had it under any spelling, even if a later version removed it.
+    A column that it lacks takes those of the last permit that had it, under any spelling. A stopped permit's
+    omissions count, but not its --include or its acceptance of exact results.
     """
-    fields: dict[str, Any] = {name: {} for name in _CODES} | {name: [] for name in ("omit", *_DROPS)}
+    records = [(each, each.columns, each.stored.parsed) for each in earlier]
+    fields: dict[str, Any] = {name: {} for name in CODES} | {name: [] for name in ("omit", *DROPS)}
     for column in plan.columns:
-        for old, choices in earlier:
-            if names := [column] if column in old.columns else spellings([column], old.columns):
-                for field in _CODES:
-                    if codes := [code for name in names for code in getattr(choices, field).get(name, ())]:
-                        fields[field][column] = codes
-                for field in ("omit", *_DROPS):
-                    if any(name in getattr(choices, field) for name in names):
-                        fields[field].append(column)
+        is_read = False
+        for each, columns, choices in records:
+            if not (names := [column] if column in columns else spellings([column], columns)):
+                continue
+            if column not in fields["omit"] and any(name in choices.omit for name in names):
+                fields["omit"].append(column)
+            if not is_read and not each.is_void:
+                _carry_reading(fields, column, names, choices)
+                is_read = True
+            if not each.is_stopped:
                 break
-    return Choices.model_validate(fields | {"trim_cohorts": earlier[0][1].trim_cohorts if earlier else None})
+    if (last := last_standing(earlier)) is not None:
+        fields["trim_cohorts"] = last.stored.parsed.trim_cohorts
+        fields["accept_exact"] = last.stored.parsed.accept_exact and not last.is_stopped
+    return Choices.model_validate(fields)
 
 
-def carried_omissions(state: StateReader, org: OrgId, study: StudyView, records: Records) -> tuple[str, ...]:
-    """The columns that an approval of an amendment omits by default. Raises `AnalyticsError` for an invalid plan.
-
-    An approval that was taken back can add to them, but its --include no longer counts.
-    """
-    omitted: list[str] = []
-    for versions in (standing_versions, approved_versions, accepted_versions):
-        history = [records[version.id] for version in versions(state, org, study) if version.id in records]
-        omitted += carried_choices(history, plan_of(study)).omit
-    return tuple(dict.fromkeys(omitted))
+def _carry_reading(fields: dict[str, Any], column: str, names: Sequence[str], choices: Choices) -> None:
+    for field in CODES:
+        if codes := [code for name in names for code in getattr(choices, field).get(name, ())]:
+            fields[field][column] = codes
+    for field in DROPS:
+        if any(name in getattr(choices, field) for name in names):
+            fields[field].append(column)
 
 
-def omission_notes(versions: Sequence[StudyView], records: Records, plan: Plan, omit: Collection[str]) -> list[str]:
+def last_standing(earlier: Sequence[Earlier]) -> Earlier | None:
+    """The permit from which an amendment starts."""
+    return next((each for each in earlier if not each.is_void), None)
+
+
+def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]) -> list[str]:
     """What omitting columns, or changing that choice after the queries of earlier versions, can reveal."""
     changed: set[str] = set()
-    for old, choices in (records[version.id] for version in versions if version.asked and version.id in records):
-        switched = {*spellings(choices.omit, plan.columns)} ^ {*omit}
+    for old in (each for each in earlier if each.version.asked):
+        switched = {*spellings(old.stored.parsed.omit, plan.columns)} ^ {*omit}
         changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
     notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
@@ -151,32 +189,19 @@ def omission_notes(versions: Sequence[StudyView], records: Records, plan: Plan, 
     return [warning] if changed else notes if omit else []
 
 
-def carries_acceptance(standing: Sequence[StudyView], accepted: Sequence[StudyView], records: Records) -> bool:
-    """Whether the member's last approval accepted exact results, and it has not withdrawn from that version since."""
-    is_last = bool(standing and accepted) and standing[0].id == accepted[0].id and standing[0].id in records
-    return is_last and records[standing[0].id][1].accept_exact
-
-
-def unrecorded_versions(versions: Sequence[StudyView], recorded: Collection[Digest], plan: Plan) -> Iterator[StudyView]:
-    """The versions, given newest first, whose record is lost although no later one has replaced its choices."""
-    undecided = set(plan.columns)
-    for version in versions:
-        if version.id in recorded:
-            undecided -= set(plan_of(version).columns)
-        elif spellings(undecided, plan_of(version).columns):
-            yield version
-
-
-def why_omissions_unclear(earlier: Sequence[tuple[Plan, Choices]], plan: Plan, decided: Collection[str]) -> str:
+def why_omissions_unclear(earlier: Sequence[Earlier], plan: Plan, decided: Collection[str]) -> str:
     """What the owner must decide if a column that it omitted may have returned under a new name, in a new table.
 
     `earlier` is newest first, and `decided` has the columns that this approval omits or includes.
     """
     known: set[str] = set()
-    gone = []
-    for old, choices in earlier:
-        gone += [name for name in choices.omit if name not in known and not spellings([name], plan.columns)]
-        known.update(old.columns)
+    gone: list[str] = []
+    for old in earlier:
+        omitted = [name for name in old.stored.parsed.omit if name not in known and not spellings([name], plan.columns)]
+        gone += [name for name in omitted if name not in gone]
+        # A stopped permit may have included the renamed column by mistake, unless it also had the old one.
+        if omitted or not old.is_stopped:
+            known.update(old.columns)
     if not gone:
         return ""
     new = [name for name in plan.columns if name not in known and name not in decided and not spellings([name], known)]
@@ -191,8 +216,8 @@ def why_omissions_unclear(earlier: Sequence[tuple[Plan, Choices]], plan: Plan, d
 def lost_drops(choices: Choices, plan: Plan) -> list[str]:
     """The options that drop rows by a column that the plan no longer has. Those rows would return."""
     return [
-        option(_flag(field), name)
-        for field in _DROPS
+        option(flag_of(field), name)
+        for field in DROPS
         for name in getattr(choices, field)
         if not spellings([name], plan.columns)
     ]
@@ -204,10 +229,10 @@ def merged(earlier: Choices, added: Choices) -> Choices:
         "trim_cohorts": earlier.trim_cohorts if added.trim_cohorts is None else added.trim_cohorts,
         "accept_exact": earlier.accept_exact or added.accept_exact,
     }
-    for field in _CODES:
+    for field in CODES:
         old, new = getattr(earlier, field), getattr(added, field)
         fields[field] = {name: tuple(dict.fromkeys([*old.get(name, ()), *new.get(name, ())])) for name in old | new}
-    for field in ("omit", *_DROPS):
+    for field in ("omit", *DROPS):
         fields[field] = tuple(dict.fromkeys([*getattr(earlier, field), *getattr(added, field)]))
     return Choices.model_validate(fields)
 
@@ -220,22 +245,6 @@ def spellings(names: Collection[str], columns: Iterable[str]) -> list[str]:
     from node.tables.matching import match_names
 
     return [column for column in columns if any(match_names([name], [column]) for name in names)]
-
-
-def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
-    """The options of `lepton study approve` that make these choices."""
-    codes = [(field, name, code) for field in _CODES for name, own in getattr(choices, field).items() for code in own]
-    return [
-        *(option(_flag(field), name) for field in ("omit", *_DROPS) for name in getattr(choices, field)),
-        *(option(_flag(field), name, code) for field, name, code in codes),
-        *(option("--read-as", hint) for hint in read_as),
-        *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
-        *(["--accept-exact"] if choices.accept_exact else []),
-    ]
-
-
-def _flag(field: str) -> str:
-    return f"--{field.replace('_', '-')}"
 
 
 def _terms(study: StudyView) -> dict[str, str]:

@@ -12,24 +12,20 @@ from pydantic import TypeAdapter, ValidationError
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import Plan
 from node.app.daemon.data_choice import DataChooser
-from node.app.daemon.decisions.calls import data_decision, titled
+from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.studies.amendments import (
-    accepted_versions,
-    approved_versions,
-    as_options,
+    Earlier,
     carried_choices,
-    carried_omissions,
-    carries_acceptance,
     comparisons,
+    last_standing,
     later_approval,
     lost_drops,
+    lost_versions,
     merged,
     omission_notes,
+    permitted_versions,
     spellings,
-    standing_versions,
-    unrecorded_versions,
     why_omissions_unclear,
 )
 from node.app.daemon.studies.charges import budget_notes
@@ -41,20 +37,24 @@ from node.app.daemon.studies.versions import (
     versions_in_use,
     why_too_similar,
 )
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, archive_selection, read_selection
-from node.app.folder.approved_terms import keep_terms
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file, keep
+from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.approvals import study_permit
+from node.app.folder.permits.approvals import find_options, name_of, read_selection
+from node.app.folder.permits.reapprovals import why_other_data
+from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import SelectedDataSet, fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
-from node.app.folder.study_records import History, StudyChoices, StudyRecords
+from node.app.folder.study_choices import StudyChoices, as_options
+from node.app.folder.study_records import History, StudyRecords
 from node.base.errors import describe_errors
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.common.disclosures import EXACT_RISKS
+from node.core.permits import Journal
 from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
@@ -64,7 +64,7 @@ from node.ledger.contracts.training import Used
 from node.ledger.system import head
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal, StudyOptions
-from node.operator.study_shapes import StudyReview
+from node.operator.study_shapes import StudyComparison, StudyReview
 from node.programs.extra_files import digest_of
 
 _VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
@@ -129,23 +129,16 @@ class StudyApprovals:
     async def prepare(
         self, study: StudyView, options: StudyOptions, sign_off: SignOff
     ) -> tuple[studies.AddLevels, studies.Approve, tuple[str, ...]]:
-        """Store the selection, and return the transactions with the notes for the operator. Raises `AwaitsSecond`."""
+        """Write the permit, and return the transactions with the notes for the operator. Raises `AwaitsSecond`."""
         async with self._preparing(study):
             chosen = await self._choose(study, options)
             review, stored = await self._review(study, chosen)
             if review["problems"]:
                 raise OperatorRefusal("\n".join(review["problems"]))
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
-            await asyncio.to_thread(keep_terms, self._folder.approvals, study)
-            file = journal_of(self._folder)
-            data = (chosen.name,) if isinstance(chosen.selection, SelectedDataSet) else ()
-            await asyncio.to_thread(file.append, study_permit(file.read(), self._org, study, data))
-            await asyncio.to_thread(self._records.keep_choices, study.id, chosen.commitment, stored)
-            if isinstance(chosen.selection, FileCommitment):
-                await asyncio.to_thread(archive_selection, self._folder.approvals, study.id)
-                await asyncio.to_thread(keep, self._folder.approvals, study.id.hex(), chosen.selection)
-            else:
-                await self._rows.keep(study.id, chosen.selection)
+            if study.approval_of(self._org) is not None:
+                await asyncio.to_thread(record_confirmation, self._folder, sign_off, study, chosen.selection)
+            await asyncio.to_thread(self._records.keep_approval, self._org, study, chosen.selection, stored)
         incomplete = tuple(review["incomplete"])
         levels = tuple((name, level) for name, own in review["levels"].items() for level in own)
         approve = studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, incomplete)
@@ -167,6 +160,8 @@ class StudyApprovals:
             raise OperatorRefusal("only the study's data owners approve it; an analyst has nothing to do")
         if study.state not in (StudyState.PROPOSED, StudyState.ACTIVE):
             raise OperatorRefusal(f"the study has ended ({study.reason}); to list the others: lepton study list")
+        if self._rows.is_unconfirmed(study.id):
+            return
         if study.approval_of(self._org) is not None:
             raise OperatorRefusal(
                 f"you have approved this study; to change your data or choices: lepton study amend {study.id.hex()[:8]}"
@@ -184,41 +179,26 @@ class StudyApprovals:
             added = Choices.model_validate(fields)
         except ValidationError as error:
             raise OperatorRefusal(f"invalid choices: {describe_errors(error)}") from error
-        plan, versions = plan_of(study), standing_versions(self._state, self._org, study)
+        plan = plan_of(study)
         for name in include:
             plan.column(name)
-        approved = approved_versions(self._state, self._org, study)
-        last = await asyncio.to_thread(self._reusable, versions[0], options) if versions else None
-        records = await asyncio.to_thread(self._choices_of, approved)
-        earlier = [records[version.id] for version in versions if version.id in records]
-        accepted = accepted_versions(self._state, self._org, study)
-        acceptance = Choices(accept_exact=carries_acceptance(versions, accepted, records))
-        carried = merged(carried_choices(earlier, plan), acceptance)
-        carried = merged(carried, Choices(omit=carried_omissions(self._state, self._org, study, records)))
-        hints = () if last is None else last.read_as
+        earlier = await asyncio.to_thread(self._earlier, study)
+        unrecorded = lost_versions(self._shown(), study, earlier)
+        last = last_standing(earlier)
+        carried = carried_choices(earlier, plan)
+        hints = () if last is None else last.stored.read_as
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
-        lost = lost_drops(earlier[0][1], plan) if earlier else []
+        lost = [] if last is None else lost_drops(last.stored.parsed, plan)
         if options.data or options.data_set:
-            for each in (approved, accepted):
-                history = [records[version.id] for version in each if version.id in records]
-                if why := why_omissions_unclear(history, plan, (*carried.omit, *added.omit, *include)):
-                    raise OperatorRefusal(why)
+            if why := why_omissions_unclear(earlier, plan, (*carried.omit, *added.omit, *include)):
+                raise OperatorRefusal(why)
             # The other options describe the earlier table, and may not fit another.
             chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
-            table = None if last is None else await asyncio.to_thread(self._table_name, versions[0])
-            if without_fingerprint(chosen.name) == table:
+            if last is not None and without_fingerprint(chosen.name) == without_fingerprint(_name_of(last.selection)):
                 chosen = replace(chosen, choices=merged(carried, added), read_as=read_as)
-        elif last is None:
-            raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
-        elif accepted and accepted[0].id != versions[0].id and await self._sha256(accepted[0]) != last.sha256:
-            ended, kept = versions[0].id.hex()[:8], accepted[0].id.hex()[:8]
-            raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; {_CHOOSE_AGAIN}")
-        elif lost:
-            raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
         else:
-            chosen = await self._reuse(
-                study, versions[0], last, replace(options, read_as=read_as), merged(carried, added)
-            )
+            last = _reusable(earlier, unrecorded, lost)
+            chosen = await self._reuse(study, last, replace(options, read_as=read_as), merged(carried, added))
         # A plan may have two spellings of one column of the table.
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
@@ -237,57 +217,49 @@ class StudyApprovals:
         notes += [
             f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so the options that you "
             "added there, such as --omit, no longer apply"
-            for version in unrecorded_versions(approved, records, plan)
+            for version in unrecorded
         ]
         if plan.disclosure == "guarded":
-            notes += omission_notes(approved, records, plan, omit)
-        if not (options.data or options.data_set):
-            notes.append(f"reusing {chosen.name}, with which you approved study {versions[0].id.hex()[:8]}")
+            notes += omission_notes(earlier, plan, omit)
+        if last is not None and not (options.data or options.data_set):
+            notes.append(f"reusing {chosen.name}, with which you approved study {last.version.id.hex()[:8]}")
         return replace(chosen, choices=choices, notes=tuple(notes))
 
     def omitted(self, study: StudyView) -> list[str]:
         """The columns that an amendment which awaits this member would omit, as it did before. Blocking."""
         if study.state is StudyState.PROPOSED and study.approval_of(self._org) is None:
             with suppress(AnalyticsError, OSError):
-                records = self._choices_of(approved_versions(self._state, self._org, study))
-                return list(carried_omissions(self._state, self._org, study, records))
+                return list(carried_choices(self._earlier(study), plan_of(study)).omit)
         return []
 
-    async def _sha256(self, version: StudyView) -> Digest | None:
-        """That of the table of an earlier approval; None if the record is lost."""
-        with suppress(AnalyticsError):
-            return (await asyncio.to_thread(self._data.choices, version)).sha256
-        return None
+    def comparisons(self, study: StudyView) -> list[StudyComparison]:
+        """An amendment's changes to what this member approved."""
+        return comparisons(self._shown(), study)
 
-    def _table_name(self, version: StudyView) -> str | None:
-        """The name of the file or data set of an earlier approval. Blocking."""
-        approval = version.approval_of(self._org)
-        if approval is None:
-            return None
-        selection = read_selection(self._folder.approvals, version.id, approval.data)
-        return None if selection is None else without_fingerprint(_name_of(selection))
+    def _shown(self) -> Shown:
+        return Shown(self._org, self._state, journal_of(self._folder).read())
 
-    def _choices_of(self, versions: Sequence[StudyView]) -> dict[Digest, tuple[Plan, Choices]]:
-        """The plan and the choices of each version whose record is not lost, in the same order. Blocking."""
-        records = {}
-        for version in versions:
+    def _earlier(self, study: StudyView) -> list[Earlier]:
+        """The readable permits from which an approval starts, newest first. A repeated one has its own. Blocking."""
+        shown = self._shown()
+        if study.approval_of(self._org) is not None and (own := self._permit_of(shown.journal, study)):
+            return [replace(own, is_stopped=False)]
+        permits = [self._permit_of(shown.journal, version) for version in permitted_versions(shown, study)]
+        return [permit for permit in permits if permit is not None]
+
+    def _permit_of(self, journal: Journal, version: StudyView) -> Earlier | None:
+        if (options := find_options(journal, version.id)) is not None:
             with suppress(AnalyticsError):
-                records[version.id] = plan_of(version), Choices.model_validate_json(self._data.choices(version).choices)
-        return records
-
-    def _reusable(self, version: StudyView, options: StudyOptions) -> StudyChoices | None:
-        """Naming the data again is the remedy for a lost record. Blocking."""
-        try:
-            return self._data.choices(version)
-        except AnalyticsError as error:
-            if options.data or options.data_set:
-                return None
-            raise OperatorRefusal(f"cannot reuse your earlier approval ({error}); {_CHOOSE_AGAIN}") from error
+                stored = self._records.choices(version.id, options.fingerprint)
+                return Earlier(version, options.selection, stored, journal.stop(name_of(version)) is not None)
+        return None
 
     async def _select(self, study: StudyView, options: StudyOptions, choices: Choices) -> _Chosen:
         if options.data_set:
             versioned = _VERSIONED.fullmatch(options.data_set)
             data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
+            if number is None and (own := study.approval_of(self._org)) is not None:
+                number = await self._chooser.number_of(data, own.data)
             selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
             return _Chosen(selection, used, choices, options.read_as)
         name = self._chooser.name(options.data)
@@ -298,33 +270,47 @@ class StudyApprovals:
         committed = await asyncio.to_thread(commit_file, path, name, self._entropy.bytes(SALT_BYTES))
         return _Chosen(committed, (), choices, options.read_as)
 
-    async def _reuse(
-        self, study: StudyView, earlier: StudyView, stored: StudyChoices, options: StudyOptions, choices: Choices
-    ) -> _Chosen:
+    async def _reuse(self, study: StudyView, earlier: Earlier, options: StudyOptions, choices: Choices) -> _Chosen:
         """Select exactly the data of an earlier approval."""
-        approval = earlier.approval_of(self._org)
-        assert approval is not None
-        root: Digest | None = None
-        match await asyncio.to_thread(read_selection, self._folder.approvals, earlier.id, approval.data):
+        match earlier.selection:
             case FileCommitment(path=path):
                 options = replace(options, data=path)
-            case SelectedDataSet(data=data, number=number, root=selected):
-                root = selected
-                basis = next((used.basis for used in approval.used if used.basis), b"")
-                options = replace(options, data_set=f"{data}@{number}", basis=basis)
-            case _:
-                raise OperatorRefusal(f"the record of the earlier approval is missing; {_CHOOSE_AGAIN}")
+            case SelectedDataSet(data=data, number=number):
+                approval = earlier.version.approval_of(self._org)
+                grants = [] if approval is None else [used.basis for used in approval.used if used.basis]
+                options = replace(options, data_set=f"{data}@{number}", basis=next(iter(grants), b""))
         try:
             chosen = await self._select(study, options, choices)
         except OperatorRefusal as error:
             raise OperatorRefusal(f"{error}\nThat is the data of your earlier approval; {_CHOOSE_AGAIN}") from error
         if isinstance(chosen.selection, FileCommitment):
-            chosen = replace(chosen, expected=stored.sha256)
-        elif chosen.commitment != (root or approval.data):
+            chosen = replace(chosen, expected=earlier.stored.sha256)
+        elif chosen.commitment != fingerprint_of(earlier.selection):
             raise OperatorRefusal(f"{options.data_set} is not the version that you approved; {_CHOOSE_AGAIN}")
         return chosen
 
     async def _review(self, study: StudyView, chosen: _Chosen) -> tuple[StudyReview, StudyChoices]:
+        if (own := study.approval_of(self._org)) is None:
+            return await self._check(study, chosen)
+        others = tuple(approval for approval in study.approvals if approval.org != self._org)
+        review, stored = await self._check(replace(study, approvals=others), chosen)
+        if not review["problems"] and (why := self._why_not_repeated(study, own, chosen, review)):
+            review["problems"] = [f"{why}, or run: lepton study amend {study.id.hex()[:8]}"]
+        return review, stored
+
+    def _why_not_repeated(
+        self, study: StudyView, own: studies.Approval, chosen: _Chosen, review: StudyReview
+    ) -> str | None:
+        if review["levels"] or not set(review["incomplete"]).issubset(own.incomplete):
+            return (
+                "the data has levels or missing values that your approval on the ledger lacks; approve as you did then"
+            )
+        # A study that has resumed after an exclusion has another version and fewer rows than the ledger says.
+        if own.data != chosen.commitment and read_selection(self._folder, study.id, own.data) == chosen.selection:
+            return None
+        return why_other_data(own, studies.Approve(study.id, chosen.commitment, review["rows"]))
+
+    async def _check(self, study: StudyView, chosen: _Chosen) -> tuple[StudyReview, StudyChoices]:
         path = await self._path(study, chosen)
         sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
         if chosen.expected not in (None, sha256):
@@ -400,7 +386,7 @@ class StudyApprovals:
         others = [
             one for one in studies.studies_of(view(self._state, studies.CONTRACT), self._org) if one.id != study.id
         ]
-        versions = await asyncio.to_thread(versions_in_use, self._folder.approvals, self._org, others, chosen.name)
+        versions = await asyncio.to_thread(versions_in_use, self._folder, self._org, others, chosen.name)
         is_in_use, k = any(version.root == chosen.commitment for version in versions), plan_of(study).k
         problems, warnings = [], []
         for other in versions:
@@ -433,7 +419,7 @@ class StudyApprovals:
     def _change_notes(self, study: StudyView) -> list[str]:
         return [
             f"changes since study {one['study'][:8]}{', which you ended' if one['ended'] else ''}: {line}"
-            for one in comparisons(self._state, self._org, study)
+            for one in self.comparisons(study)
             for line in [": ".join(change) for change in one["changes"]] or ["none"]
         ]
 
@@ -447,20 +433,41 @@ class StudyApprovals:
                 f"earlier queries pooled other data owners, so comparing results can reveal the sums of {names}; "
                 "each site therefore applies the cell rules to its own rows"
             )
-        earlier = next(iter(standing_versions(self._state, self._org, study)), None)
-        if earlier is not None and earlier.asked:
-            answered, k = f"the data that answered study {earlier.id.hex()[:8]}", plan_of(study).k
-            risk = "comparing results reveals the sums of the rows that differ, so approve it only if"
-            if (used := await self._sha256(earlier)) is None:
-                notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
-            elif used != sha256:
-                notes.append(f"this is not {answered}: {risk} at least {k} rows do")
+        earlier = await asyncio.to_thread(self._earlier, self._study(study.id))
+        last = last_standing(earlier)
+        k = plan_of(study).k
+        risk = "comparing results reveals the sums of the rows that differ, so approve it only if"
+        if lost := [version for version in lost_versions(self._shown(), study, earlier) if version.asked]:
+            answered = f"the data that answered study {lost[0].id.hex()[:8]}"
+            notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
+        elif last is not None and last.version.asked and last.stored.sha256 != sha256:
+            answered = f"the data that answered study {last.version.id.hex()[:8]}"
+            notes.append(f"this is not {answered}: {risk} at least {k} rows do")
         return notes
 
     def _study(self, id_: Digest) -> StudyView:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
+
+
+def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost: Sequence[str]) -> Earlier:
+    """The permit whose data an approval takes if it names none. `lost` are its `lost_drops`."""
+    if unrecorded:
+        id_ = unrecorded[0].id.hex()[:8]
+        raise OperatorRefusal(
+            f"cannot reuse your earlier approval of study {id_}, whose record is lost; {_CHOOSE_AGAIN}"
+        )
+    standing = [each for each in earlier if not each.is_void]
+    if not standing:
+        raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
+    last, *before = standing
+    if last.is_stopped and before and before[0].stored.sha256 != last.stored.sha256:
+        ended, kept = (each.version.id.hex()[:8] for each in (last, before[0]))
+        raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; {_CHOOSE_AGAIN}")
+    if lost:
+        raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {_CHOOSE_AGAIN}")
+    return last
 
 
 def _decision(study: StudyView, options: StudyOptions, chosen: _Chosen, stored: StudyChoices) -> Decision:

@@ -10,7 +10,6 @@ from node.app.daemon.decisions.calls import titled
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import resolve_id
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
-from node.app.daemon.studies.amendments import comparisons
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import UNSCORED, StudyData
@@ -77,6 +76,9 @@ class StudyCalls:
             return first.outcome
         finally:
             self.agent.wake()
+        if found.approval_of(self.org) is not None:
+            self.data.errors.pop(found.id, None)
+            return Outcome(b"", True, head(self.state).height, True, "", "", notes)
         if added.levels:
             outcome = await self.submit(found.id, studies.CONTRACT, "add-levels", encode(added))
             if not outcome.accepted:
@@ -144,7 +146,7 @@ class StudyCalls:
             "queries": [query_summary(state, found, query, self.org) for query in queries],
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
-            "comparisons": comparisons(state, self.org, found),
+            "comparisons": self.approvals.comparisons(found),
             "omitted": self.approvals.omitted(found),
         }
 

@@ -21,7 +21,8 @@ from node.analytics.worker.messages import Compare, Compared, Contribute, Contri
 from node.app.daemon.studies.charges import why_other_limit, why_unpaid
 from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.approved_data import ApprovedRows
-from node.app.folder.study_records import History, StudyChoices, StudyRecords
+from node.app.folder.study_choices import StudyChoices
+from node.app.folder.study_records import History, StudyRecords
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
@@ -91,7 +92,7 @@ class StudyData:
             return str(error)
         if too_new := plan.why_too_new(protocol.in_force(self._state)):
             return too_new
-        if inconsistent := why_other_limit(study) or self._rows.why_other_terms(study):
+        if inconsistent := why_other_limit(study) or self._rows.why_refused(study):
             return inconsistent
         if violations := self._egress.study_violations(plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
@@ -288,18 +289,15 @@ class StudyData:
     async def _approved_table(self, study: StudyView) -> Table:
         choices = await asyncio.to_thread(self.choices, study)
         try:
-            path, implied = await self._rows.study_table(study.id, self._approved(study))
+            path, implied = await self._rows.study_table(study, _bypass_advice(study))
         except LearnerError as error:
             raise AnalyticsError(str(error)) from error
-        approval = study.approval_of(self._org)
-        await self._require_no_bypass(study, path, () if approval is None else approval.used)
         return _table(study, path, replace(choices, read_as=(*choices.read_as, *implied)))
 
     async def _require_no_bypass(self, study: StudyView, path: Path, used: Sequence[Used]) -> None:
         charged = [] if study.privacy is None else [dataset.data for dataset in used]
-        advice = "its unit is not the study's" if charged else "the study is not differentially private"
         try:
-            await self._rows.require_no_bypass(path, charged, f"{advice}, so use other data")
+            await self._rows.require_no_bypass(path, charged, _bypass_advice(study))
         except LearnerError as error:
             raise AnalyticsError(str(error)) from error
 
@@ -307,6 +305,11 @@ class StudyData:
         if (approval := study.approval_of(self._org)) is None:
             raise AnalyticsError("this member has not approved the study")
         return approval.data
+
+
+def _bypass_advice(study: StudyView) -> str:
+    cause = "the study is not differentially private" if study.privacy is None else "its unit is not the study's"
+    return f"{cause}, so use other data"
 
 
 def _table(study: StudyView, path: Path, choices: StudyChoices) -> Table:

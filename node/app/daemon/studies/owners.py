@@ -6,9 +6,9 @@ The difference of two such results is that owner's sums, which may be those of a
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
-from node.app.folder.approved_data import read_selection
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.data_import import without_fingerprint
+from node.app.folder.permits.approvals import read_selection
 from node.app.folder.study_records import StudyRecords
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId

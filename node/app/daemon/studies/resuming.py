@@ -1,7 +1,7 @@
 """Resumes a study that an exclusion of persons has paused, once this member's approver accepts the risk.
 
 The approval on the ledger stays as it is, so no other member has to act, and none learns how many rows were removed.
-Only this member's records of that approval change: they then name the new version.
+Only this member's permit changes: it then names the new version.
 """
 
 import asyncio
@@ -13,12 +13,15 @@ from node.analytics.errors import AnalyticsError
 from node.app.daemon.decisions.calls import data_decision, titled
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import EXPOSURE
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet, read_selection
+from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import is_rewritten, sha256_of
+from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
-from node.app.folder.study_records import StudyChoices, StudyRecords
+from node.app.folder.study_choices import StudyChoices
+from node.app.folder.study_records import StudyRecords
 from node.app.folder.successors import data_set_of, export_of, successor_of
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -57,7 +60,7 @@ class Resumptions:
         if approval is None or self.rows.retired_by(study.id) is None:
             raise OperatorRefusal("the study is no longer paused")
         before = await asyncio.to_thread(self.data.choices, study)
-        earlier = await asyncio.to_thread(read_selection, self.folder.approvals, study.id, approval.data)
+        earlier = await asyncio.to_thread(read_selection, self.folder, study.id, approval.data)
         name = await asyncio.to_thread(data_set_of, self.vault(), earlier, before.sha256)
         self._require_possible(study, options, name)
         version = await asyncio.to_thread(self._successor, study, name, before)
@@ -99,9 +102,7 @@ class Resumptions:
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
             await asyncio.to_thread(lambda: AuditTrail(self.folder).require("study-resumed", actor=..., **fields))
             stored = replace(choices, notes=(*notes, *loaded.notes))
-            await asyncio.to_thread(self.records.keep_choices, study.id, approval.data, stored)
-            # The study stays paused until this write.
-            await self.rows.keep(study.id, selection, approval.data)
+            await asyncio.to_thread(self.records.keep_approval, self.org, study, selection, stored)
             self.data.errors.pop(study.id, None)
         return {
             "data": f"{selection.data}@{selection.number}",

@@ -2,12 +2,13 @@
 
 import shlex
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 
 from node.analytics.data.choices import option
 from node.analytics.spec.names import listed
 from node.analytics.worker.messages import Compared
-from node.app.folder.approved_data import SelectedDataSet, read_selection
+from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import SelectedDataSet
+from node.app.folder.settings import Folder
 from node.base.types import OrgId
 from node.ledger.contracts.studies import StudyState, StudyView
 
@@ -18,14 +19,14 @@ EXPOSURE = (
 _UNPROTECTED = "the cohort-difference rule does not apply across versions"
 
 
-def versions_in_use(approvals: Path, org: OrgId, others: Iterable[StudyView], data: str) -> list[SelectedDataSet]:
+def versions_in_use(folder: Folder, org: OrgId, others: Iterable[StudyView], data: str) -> list[SelectedDataSet]:
     """The versions of a data set in studies that have had queries, or still can. Blocking; raises `LearnerError`."""
     versions = []
     for study in others:
         if study.asked or study.state in (StudyState.PROPOSED, StudyState.ACTIVE):
             # Without an approval on the ledger, one may be on its way there.
             approval = study.approval_of(org)
-            selection = read_selection(approvals, study.id, None if approval is None else approval.data)
+            selection = read_selection(folder, study.id, None if approval is None else approval.data)
             if isinstance(selection, SelectedDataSet) and selection.data == data:
                 versions.append(selection)
     return list({version.root: version for version in versions}.values())

@@ -1,14 +1,54 @@
 """This member's approvals of jobs and studies, as permits."""
 
-from dataclasses import replace
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from itertools import dropwhile
+from typing import Final
 
-from node.base.codec import encode
+from node.analytics.errors import AnalyticsError
+from node.app.folder.commitments import FileCommitment
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import SelectedDataSet, Selection, data_sets_of, fingerprint_of
+from node.app.folder.settings import Folder
+from node.app.folder.study_choices import as_options, open_choices
+from node.base import read_hints
+from node.base.codec import decode, encode
 from node.base.crypto import digest
-from node.base.types import OrgId
-from node.core.permits import Journal, Kind, Name, Permit
+from node.base.ports import Sealer
+from node.base.types import Digest, OrgId
+from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.about import About
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ledger.contracts.training.options import named_terms
+from node.ledger.state import Readable
+from node.ml.ports import LearnerError
+
+OTHER_TERMS: Final = (
+    "The ledger's terms differ from those that this member approved, so a quorum may have forged the ledger's state. "
+    "Its operator should compare the ledger with those of trusted members."
+)
+REFOUNDED: Final = "the network was refounded"
+CACHED_MAX: Final = 256
+
+
+@dataclass(frozen=True, slots=True)
+class ApprovalOptions:
+    """The options of a job's or study's permit."""
+
+    selection: FileCommitment | SelectedDataSet
+    fingerprint: Digest | None
+    """The data's in the approval on the ledger. After a resumption or a restore, the selection has another."""
+    choices: bytes = b""
+    """A study's `StudyChoices`, encrypted."""
+    is_settled: bool = False
+    """Whether the ledger has shown this approval. Until then, it may still accept an earlier attempt."""
+    study: studies.StudyTerms | None = None
+    """With `about`, what an amendment is compared with."""
+    about: About | None = None
 
 
 def name_of(shown: JobView | StudyView) -> Name:
@@ -67,6 +107,146 @@ def family_of(journal: Journal, study: StudyView) -> str:
         if permit is not None and permit.family:
             return permit.family
     return study.origin.hex()
+
+
+def released_terms_of(shown: JobView | StudyView) -> bytes:
+    """The digest that 0.5.0 stored. A permit has it if the ledger did not show these terms at the import."""
+    if isinstance(shown, StudyView):
+        return digest("lepton/approved/study", encode(shown.terms))
+    parts = (replace(shown.terms, participants=()), *named_terms(shown.options))
+    return digest("lepton/approved/job", *map(encode, parts))
+
+
+def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
+    """Whether this member has approved something else under this id, which proves that a ledger was forged."""
+    permit = last_permit(journal, shown.id)
+    if permit is None or permit.terms in (b"", terms_of(shown)):
+        return False
+    return permit.terms != released_terms_of(shown)
+
+
+def job_or_study(state: Readable, id_: Digest) -> JobView | StudyView | None:
+    """What the ledger shows under an id."""
+    return studies.study(view(state, studies.CONTRACT), id_) or training.job(view(state, training.CONTRACT), id_)
+
+
+def approval_in(shown: JobView | StudyView | None, org: OrgId) -> training.Approval | studies.Approval | None:
+    """The approval that the ledger shows in a member's name."""
+    for approval in () if shown is None else shown.approvals:
+        if approval.org == org:
+            return approval
+    return None
+
+
+def approval_permit(journal: Journal, org: OrgId, shown: JobView | StudyView, options: ApprovalOptions) -> Permit:
+    """The permit for a job or study, with its options."""
+    if isinstance(shown, StudyView):
+        return with_options(study_permit(journal, org, shown), replace(options, study=shown.terms, about=shown.about))
+    return with_options(job_permit(journal, org, shown), options)
+
+
+def with_options(permit: Permit, options: ApprovalOptions) -> Permit:
+    """The permit with these options, and their data set."""
+    return replace(permit, data=data_sets_of(options.selection), options=encode(options))
+
+
+def keep_approval(
+    folder: Folder, org: OrgId, shown: JobView | StudyView, selection: Selection, choices: bytes = b""
+) -> None:
+    """Write the permit of an approval that has all its approvers. Blocking; raises `LearnerError`, `OSError`."""
+    own = approval_in(shown, org)
+    fingerprint = fingerprint_of(selection) if own is None else own.data
+    options = ApprovalOptions(selection, fingerprint, choices, is_settled=own is not None)
+
+    def decide(journal: Journal) -> list[Permit]:
+        if has_other_terms(journal, shown):
+            raise LearnerError(OTHER_TERMS)
+        return [approval_permit(journal, org, shown, options)]
+
+    journal_of(folder).update(decide)
+
+
+def last_permit(journal: Journal, id_: Digest) -> Permit | None:
+    """The permit of a job or study, even if it has ended."""
+    return journal.last(Name.of(Kind.STUDY, id_)) or journal.last(Name.of(Kind.JOB, id_))
+
+
+@lru_cache(CACHED_MAX)
+def options_of(permit: Permit) -> ApprovalOptions:
+    """The options of a job's or study's permit in the journal."""
+    return decode(ApprovalOptions, permit.options)
+
+
+def attempts(journal: Journal, id_: Digest) -> Iterator[ApprovalOptions]:
+    """The last approval of a job or study, and then the earlier ones that the ledger may accept instead.
+
+    These have the same data set, because the gate charges that of the last permit.
+    """
+    if (last := last_permit(journal, id_)) is None:
+        return
+    for entry in dropwhile(lambda entry: isinstance(entry, Stop), reversed(journal.history(last.name))):
+        if isinstance(entry, Stop):
+            return
+        options = options_of(entry)
+        if entry.data == last.data:
+            yield options
+        if options.is_settled:
+            return
+
+
+def find_options(journal: Journal, id_: Digest, fingerprint: Digest | None = None) -> ApprovalOptions | None:
+    """The options of the approval that has this fingerprint on the ledger; without one, the last."""
+    return next((each for each in attempts(journal, id_) if fingerprint in (None, each.fingerprint)), None)
+
+
+def read_selection(folder: Folder, id_: Digest, fingerprint: Digest | None = None) -> Selection | None:
+    """The data of `find_options`, even if its permit has ended. Raises `OSError`."""
+    options = find_options(journal_of(folder).read(), id_, fingerprint)
+    return None if options is None else options.selection
+
+
+def approved_files(journal: Journal) -> Iterator[FileCommitment]:
+    """Every file and folder that was ever approved."""
+    for permit in journal.permits(Kind.JOB, Kind.STUDY, stopped=True):
+        for entry in journal.history(permit.name):
+            if isinstance(entry, Permit) and isinstance(selection := options_of(entry).selection, FileCommitment):
+                yield selection
+
+
+def end_work(folder: Folder, *, keeps_results: bool = False) -> None:
+    """Stop all permits for work at a refounding, because they don't name their chain. Raises `OSError`."""
+
+    def decide(journal: Journal) -> list[Stop]:
+        permits = journal.permits(Kind.JOB, Kind.STUDY, Kind.QUERY, Kind.PROPOSAL, Kind.TASK)
+        return [Stop(permit.name, REFOUNDED, keeps_results=keeps_results) for permit in permits]
+
+    journal_of(folder).update(decide)
+
+
+def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str, str]]:
+    """An approval's data and options, as labels and texts. A study's options need the member's keys."""
+    if permit.name.kind not in (Kind.JOB, Kind.STUDY) or not permit.options:
+        return []
+    options = options_of(permit)
+    selection = options.selection
+    if isinstance(selection, FileCommitment):
+        rows = [("file", selection.path)]
+    else:
+        rows = [("data set", selection.data), ("version", str(selection.number))]
+    if permit.name.kind is Kind.JOB:
+        # This hint has the number of excluded persons.
+        text = read_hints.as_options([hint for hint in selection.read_as if not hint.startswith(read_hints.ZEROED)])
+    elif sealer is None:
+        text = "encrypted"
+    else:
+        try:
+            stored = open_choices(
+                sealer, Digest(bytes.fromhex(permit.name.subject)), options.fingerprint, options.choices
+            )
+            text = " ".join(as_options(stored.parsed, stored.read_as))
+        except AnalyticsError as error:
+            text = str(error)
+    return [*rows, ("options", text or "none")]
 
 
 def _invited(job: JobView) -> tuple[OrgId, ...]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from node.app.folder.permits.access_rules import GRANTS, counted, is_admitted, rule_in_force
 from node.app.folder.permits.pins import is_accepted, pin_of, signed_cards
+from node.app.folder.permits.reapprovals import unconfirmed_approvals
 from node.app.folder.permits.shown import Shown
 from node.app.folder.withdrawals import grants_nothing
 from node.base.codec import decode
@@ -20,7 +21,13 @@ def unconfirmed(shown: Shown) -> list[Permit]:
     granting = [rule for rule in shown.rules() if not grants_nothing(decode(rules.RuleSet, rule.terms))]
     claimed = [*shown.agreements(), *granting, *shown.grants(), *shown.keys(), *shown.replicas(), *shown.tasks()]
     missing = [permit for permit in claimed if _is_missing(shown, permit)]
-    return [*_replaced_keys(shown), *_looser_budgets(shown), *_not_admitted(shown), *missing]
+    return [
+        *_replaced_keys(shown),
+        *_looser_budgets(shown),
+        *_not_admitted(shown),
+        *missing,
+        *unconfirmed_approvals(shown),
+    ]
 
 
 def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:

@@ -12,6 +12,7 @@ from typing import Final
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.evidence import Evidence
 from node.app.folder.permits.pins import new_pins, signed_cards
+from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.permits.stops import stops_of, tightened
 from node.app.folder.permits.task_slots import task_digest, task_slot
@@ -85,4 +86,11 @@ def _withdrawals(folder: Folder, shown: Shown) -> Iterator[Entry]:
         yield from ended(shown, settled_ms=0)
 
 
-_IMPORTERS: Final[tuple[Importer, ...]] = (_pins_and_budgets, _sharing, _tasks, _withdrawals)
+_IMPORTERS: Final[tuple[Importer, ...]] = (
+    _pins_and_budgets,
+    _sharing,
+    _tasks,
+    imported_approvals,
+    imported_programs,
+    _withdrawals,
+)

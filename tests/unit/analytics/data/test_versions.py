@@ -11,7 +11,7 @@ from node.analytics.data.versions import compare_versions
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, parse_plan
 from node.analytics.worker.messages import Compared
 from node.app.daemon.studies.versions import version_warning, why_too_similar
-from node.app.folder.approved_data import SelectedDataSet
+from node.app.folder.selections import SelectedDataSet
 from node.tables import file_source, find_person_column
 from node.tables.read_as import AUTO_DETECT
 

@@ -12,13 +12,15 @@ from typing import Any
 import pytest
 
 from node.app.daemon.job_approval import Approvals
-from node.app.folder.approved_data import ApprovedRows, read_selection
+from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
+from node.app.folder.permits.approvals import keep_approval, read_selection
 from node.app.folder.program_files import job_outputs
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import Writes
-from node.base.types import Digest, Height, OrgId
+from node.base.types import Digest, Height, Instant, OrgId
 from node.engine.training.egress import EgressPolicy
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
@@ -29,6 +31,7 @@ from node.ledger.system import HEAD_KEY, Head
 from node.ml.ports import Statistics
 from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
+from tests.tools.approvals import approvals_of, gate_of
 from tests.tools.coded_rows import LOGISTIC
 from tests.unit.ledger.contracts.test_training_early_start import proposed
 
@@ -36,11 +39,11 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 
 
 def plain_job():
-    terms = SimpleNamespace(recipe=b"{}", purpose="p", minimum=1)
+    terms = JobTerms("job", "p", ("ada", "bob"), recipe=b"{}", rounds=1, minimum=1)
     unset = dict.fromkeys(("privacy_cost", "privacy_unit", "current", "study", "stops_after"))
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": (), "options": JobOptions()}
     kind = {"exact": False, "chained": False, "aggregation": Aggregation()}
-    return SimpleNamespace(id=JOB, name="job", terms=terms, active=True, **kind, **proposal, **unset)
+    return SimpleNamespace(id=JOB, name="job", proposer="ada", terms=terms, active=True, **kind, **proposal, **unset)
 
 
 class Desk:
@@ -67,8 +70,11 @@ class Desk:
         self.open.add(job)
         return Path("rows.csv")
 
-    async def keep(self, job: Digest, chosen: Any) -> None:
-        """Nothing has to be there after a restart."""
+    def is_unconfirmed(self, job):
+        return False
+
+    def now(self):
+        return Instant(0, 0)
 
     async def require_no_bypass(self, path, declared):
         """No data set has a budget."""
@@ -160,7 +166,7 @@ async def test_what_was_approved_stays_noted_whatever_is_approved_after_it(tmp_p
         with pytest.raises(OperatorRefusal, match="already"):
             await refused
 
-    noted = read_selection(tmp_path / "approvals", JOB)
+    noted = read_selection(Folder(tmp_path), JOB)
     assert isinstance(noted, FileCommitment)
     assert (noted.path, noted.commitment) == ("a.csv", first.data)
     job.approvals = (SimpleNamespace(org="bob", data=first.data),)
@@ -187,7 +193,7 @@ async def test_a_column_outside_the_jobs_range_is_approved_by_its_name_alone(tmp
         await approve()
     with pytest.raises(OperatorRefusal, match=r"Column blood pressure: low\. .* --accept-range 'blood pressure'$"):
         await approve("income")
-    assert not (tmp_path / "approvals").exists(), "nothing is noted of what was refused"
+    assert not approvals_of(Folder(tmp_path)), "nothing is noted of what was refused"
 
     assert (await approve("income", "blood pressure")).approve.rows == 7
 
@@ -214,7 +220,7 @@ async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_ta
     desk: Any = Desk()
     chances = (bytes([number]) * 32 for number in range(9))
     entropy: Any = SimpleNamespace(bytes=lambda count: next(chances))
-    rows = ApprovedRows(OrgId("bob"), Folder(tmp_path), bench.state, desk, lambda: desk)
+    rows = ApprovedRows(gate_of("bob", Folder(tmp_path), desk), Folder(tmp_path), bench.state, lambda: desk)
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), bench.state, desk, rows, lambda: desk, entropy)
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(name)
@@ -233,7 +239,7 @@ async def test_an_approval_warns_of_a_delta_that_is_too_large_for_the_rows(tmp_p
     entropy = SimpleNamespace(bytes=bytes)
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, entropy)
     job = plain_job()
-    job.terms.recipe = b'{"privacy": {"epsilon": 4, "delta": 0.2, "rounds": 1}}'
+    job.terms = replace(job.terms, recipe=b'{"privacy": {"epsilon": 4, "delta": 0.2, "rounds": 1}}')
 
     prepared = await approvals.with_file(job, "rows.csv")
 
@@ -279,7 +285,7 @@ async def test_an_approval_says_that_the_job_trains_on_dask(tmp_path):
 
 async def test_a_job_with_the_wrong_metric_direction_is_not_approved(tmp_path):
     desk, job = Desk(), plain_job()
-    job.terms.recipe, job.proposer = b'{"metric": {"name": "loss", "direction": "maximize"}}', "ada"
+    job.terms = replace(job.terms, recipe=b'{"metric": {"name": "loss", "direction": "maximize"}}')
     approvals = Approvals("bob", Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, None)
 
     with pytest.raises(OperatorRefusal, match=r'lower is better for `loss`.*"minimize"\. Ask ada'):
@@ -290,13 +296,14 @@ async def test_the_selection_records_that_a_program_reads_the_data_set(tmp_path)
     desk, job = Desk(), plain_job()
     desk.bench.call("ada", "authorize", Authorize("ada/rows", OrgId("bob")), contract=SHARING)
     desk.end_block()
-    desk.keep = ApprovedRows("bob", Folder(tmp_path), desk.bench.state, desk, lambda: desk).keep
-    job.terms.recipe = json.dumps({"model": {"kind": "program", "source": builtin_programs()["resnet"]}}).encode()
+    job.terms = replace(
+        job.terms, recipe=json.dumps({"model": {"kind": "program", "source": builtin_programs()["resnet"]}}).encode()
+    )
     approvals = Approvals("bob", Folder(tmp_path), desk.bench.state, desk, desk, lambda: desk, None)
 
     await approvals.with_data_set(job, "ada/rows", b"")
 
-    assert read_selection(tmp_path / "approvals", JOB).is_opaque
+    assert read_selection(Folder(tmp_path), JOB).is_opaque
 
 
 class Reviewer(Desk):
@@ -306,10 +313,10 @@ class Reviewer(Desk):
 
 async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     desk, job, folder = Reviewer(), plain_job(), Folder(tmp_path)
-    job.terms.recipe = json.dumps(LOGISTIC).encode()
+    job.terms = replace(job.terms, recipe=json.dumps(LOGISTIC).encode())
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(name)
-    rows = ApprovedRows("bob", folder, desk.bench.state, None, None)
+    rows = ApprovedRows(gate_of("bob", folder, desk), folder, desk.bench.state, None)
     approvals = Approvals("bob", folder, desk.bench.state, desk, rows, lambda: desk, SimpleNamespace(bytes=os.urandom))
 
     first = await approvals.with_file(job, "a.csv", read_as=["missing=weight=999"])
@@ -318,7 +325,7 @@ async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     other = await approvals.with_file(job, "b.csv")
 
     assert repeated.approve == first.approve
-    assert [read_selection(folder.approvals, JOB, one.approve.data).read_as for one in (first, changed, other)] == [
+    assert [read_selection(folder, JOB, one.approve.data).read_as for one in (first, changed, other)] == [
         ("missing=weight=999",),
         ("real=weight=999", "day-first"),
         (),
@@ -326,17 +333,13 @@ async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     assert any("had --real weight=999 --read-as day-first, which this one doesn't use" in note for note in other.notes)
 
 
-async def test_the_latest_hints_for_a_data_set_apply_and_an_older_record_keeps_its_matching(tmp_path):
+def test_the_latest_hints_for_a_data_set_apply(tmp_path):
     folder = Folder(tmp_path)
-    folder.approvals.mkdir()
-    record = {"data": "bob/rows", "number": 1, "root": ROOT.hex()}
-    (folder.approvals / f"{JOB.hex()}.json").write_text(json.dumps(record))
-    older = read_selection(folder.approvals, JOB, ROOT)
 
-    await ApprovedRows("bob", folder, None, None, None).keep(JOB, replace(older, read_as=("day-first",)))
+    for hint in ("decimal-point", "day-first"):
+        keep_approval(folder, "bob", plain_job(), SelectedDataSet("bob/rows", 1, ROOT, read_as=(hint,)))
 
-    assert older.read_as == ("matching=0.4",)
-    assert read_selection(folder.approvals, JOB, ROOT).read_as == ("day-first",)
+    assert read_selection(folder, JOB, ROOT).read_as == ("day-first",)
 
 
 class Mounter(Desk):
@@ -404,7 +407,7 @@ async def test_an_attempt_excludes_others_and_fails_if_its_file_is_replaced_mean
 
     with pytest.raises(OperatorRefusal, match="changed while it was checked"):
         await first
-    assert read_selection(tmp_path / "approvals", JOB) is None
+    assert read_selection(Folder(tmp_path), JOB) is None
 
 
 @pytest.mark.parametrize("typed", ["{}/bob/data/rows.csv", "{}/link/data/rows.csv", "../bob/data/rows.csv"])
@@ -419,4 +422,4 @@ async def test_an_approval_records_a_path_relative_to_the_members_folder(tmp_pat
 
     await approvals.with_file(plain_job(), typed.format(tmp_path))
 
-    assert json.loads((root / "approvals" / f"{JOB.hex()}.json").read_text())["path"] == "data/rows.csv"
+    assert read_selection(Folder(root), JOB).path == "data/rows.csv"

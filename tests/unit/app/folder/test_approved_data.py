@@ -6,17 +6,24 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from node.app.folder.approved_data import ApprovedRows, SelectedDataSet
-from node.app.folder.commitments import commit_file, keep
+from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.commitments import commit_file
+from node.app.folder.permits.approvals import keep_approval
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
-from node.base.types import Digest, Instant, OrgId
+from node.base.types import Instant, OrgId
+from node.core.permits import Kind, Name, Permit
 from node.edge.storage import KeyName, held_key
 from node.edge.vault import open_source
-from node.ledger.memory import MemoryState
+from node.ledger.contracts.sharing import SHARING, Register
+from node.ledger.contracts.training import TRAINING, Approve, JobTerms, Used, job
 from node.ml.ports import LearnerError
+from node.testing.contract_bench import ContractBench
+from tests.tools.approvals import gate_of
 
-ORG, JOB = OrgId("ada"), Digest(b"j" * 32)
+ORG = OrgId("ada")
 ROWS = b"age,ill\n" + b"".join(b"%d,%d\n" % (30 + at % 60, at % 2) for at in range(5_000))
 
 
@@ -25,6 +32,8 @@ class Desk:
 
     def __init__(self, root: Path) -> None:
         self.folder = Folder(root)
+        self.bench = ContractBench(TRAINING, (ORG, "bob"))
+        self.job, _ = self.bench.call(ORG, "propose", JobTerms("heart", "p", (), 1, 1, b"{}"))
         self.rows = self.started()
 
     def now(self) -> Instant:
@@ -34,7 +43,11 @@ class Desk:
         return vault_of(self.folder, ORG, [held_key(KeyName.DATA, 1, bytes(range(32)))])
 
     def started(self) -> ApprovedRows:
-        return ApprovedRows(ORG, self.folder, MemoryState(), self, self.vault)
+        return ApprovedRows(gate_of(ORG, self.folder, self), self.folder, self.bench.state, self.vault)
+
+    def approve(self, selection, used=()) -> None:
+        self.bench.call(ORG, "approve", Approve(self.job, bytes(32), 10, used))
+        keep_approval(self.folder, ORG, job(self.bench.view, self.job), selection)
 
     def add(self, file: Path, name: str) -> None:
         self.vault().add(open_source(file), name, label="", purpose="", now_ms=1)
@@ -50,74 +63,64 @@ def desk(tmp_path: Path) -> Desk:
 
 
 async def test_a_version_of_the_vault_is_read_through_a_link_and_is_on_no_disk(desk: Desk):
-    path = await desk.rows.choose(JOB, SelectedDataSet("ada/patients", 1))
-    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
+    path = await desk.rows.choose(desk.job, SelectedDataSet("ada/patients", 1))
+    desk.approve(SelectedDataSet("ada/patients", 1))
 
     assert path.name == "patients.csv"
     assert path.read_bytes() == ROWS
-    assert await desk.rows.path(JOB) == path
+    assert await desk.rows.path(desk.job) == path
     assert not [found for found in desk.folder.root.rglob("*") if found.is_file() and ROWS[:40] in found.read_bytes()]
     assert path.readlink().is_relative_to("/proc")
-    await desk.rows.release(JOB)
-    await desk.rows.release(JOB)
+    await desk.rows.release(desk.job)
+    await desk.rows.release(desk.job)
     assert not path.parent.exists()
 
 
 async def test_after_a_restart_the_same_version_is_opened_again(desk: Desk):
-    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
+    desk.approve(SelectedDataSet("ada/patients", 1))
     again = desk.started()
 
-    assert (await again.path(JOB)).read_bytes() == ROWS
+    assert (await again.path(desk.job)).read_bytes() == ROWS
     await again.close()
-
-
-@pytest.mark.parametrize("note", ["", "[]", "{}", '{"number": null, "data": ""}', '{"path": "rows.csv", "salt": 5}'])
-async def test_a_damaged_note_of_the_choice_is_told_with_what_to_do(desk: Desk, note: str):
-    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1))
-    (file,) = desk.folder.approvals.iterdir()
-    file.write_text(note)
-
-    with pytest.raises(LearnerError, match=f"{file} .* is damaged: restore it"):
-        await desk.started().path(JOB)
 
 
 async def test_a_plain_file_is_used_where_it_lies_and_without_a_choice_there_are_no_rows(desk: Desk):
     with pytest.raises(LearnerError, match="approve the job with a data file"):
-        await desk.rows.path(JOB)
+        await desk.rows.path(desk.job)
     file = desk.folder.root / "rows.csv"
     file.write_bytes(ROWS)
-    keep(desk.folder.approvals, JOB.hex(), commit_file(file, "rows.csv", bytes(32)))
+    desk.approve(commit_file(file, "rows.csv", bytes(32)))
 
-    assert await desk.rows.path(JOB) == file
+    assert await desk.rows.path(desk.job) == file
 
 
 async def test_a_plain_file_that_was_changed_since_its_approval_is_not_trained_on(desk: Desk):
     file = desk.folder.root / "rows.csv"
     file.write_bytes(ROWS)
-    keep(desk.folder.approvals, JOB.hex(), commit_file(file, "rows.csv", bytes(32)))
-    assert await desk.rows.path(JOB) == file
+    desk.approve(commit_file(file, "rows.csv", bytes(32)))
+    assert await desk.rows.path(desk.job) == file
     file.write_bytes(ROWS + b"30,1\n")
     with pytest.raises(LearnerError, match=r"rows.csv has changed since it was approved"):
-        await desk.rows.path(JOB)
+        await desk.rows.path(desk.job)
     file.unlink()
     with pytest.raises(LearnerError, match="cannot read"):
-        await desk.rows.path(JOB)
+        await desk.rows.path(desk.job)
     file.write_bytes(ROWS)
-    assert await desk.rows.path(JOB) == file
+    assert await desk.rows.path(desk.job) == file
 
 
 async def test_an_approval_means_its_version_also_where_the_vault_counts_anew(desk: Desk):
     version = desk.vault().records.version("patients")
-    await desk.rows.keep(JOB, SelectedDataSet("ada/patients", 1, version.root))
+    desk.approve(SelectedDataSet("ada/patients", 1, version.root))
     desk.vault().records.forget(version)
     desk.vault().records.keep(replace(version, number=3))
     desk.vault().records.keep(replace(version, number=1, digests=version.digests[:1], root=version.digests[0]))
 
-    assert (await desk.rows.path(JOB)).read_bytes() == ROWS
+    assert (await desk.rows.path(desk.job)).read_bytes() == ROWS
     await desk.rows.close()
     desk.vault().records.forget(replace(version, number=3))
     with pytest.raises(LearnerError, match="that was approved is not in the vault"):
-        await desk.rows.path(JOB)
+        await desk.rows.path(desk.job)
 
 
 async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp_path: Path):
@@ -125,27 +128,39 @@ async def test_what_is_no_table_or_not_there_is_refused_in_words(desk: Desk, tmp
     desk.add(tmp_path / "notes.npz", "notes")
 
     with pytest.raises(LearnerError, match="ada/notes has type npz"):
-        await desk.rows.choose(JOB, SelectedDataSet("ada/notes", 1))
+        await desk.rows.choose(desk.job, SelectedDataSet("ada/notes", 1))
     with pytest.raises(LearnerError, match="has no data set"):
-        await desk.rows.choose(JOB, SelectedDataSet("ada/nothing", 1))
+        await desk.rows.choose(desk.job, SelectedDataSet("ada/nothing", 1))
 
 
-@pytest.mark.parametrize("recorded", ["{}/data/rows.csv", "/srv/data/rows.csv", "../old/rows.csv"])
-async def test_a_path_that_a_release_recorded_as_typed_is_found_in_a_moved_folder(desk: Desk, tmp_path, recorded):
-    """In the second case the folder itself was named data, so two files have a fitting name."""
-    root = desk.folder.root
-    (root / "data").mkdir()
-    approved, other = root / "data" / "rows.csv", root / "rows.csv"
-    if "{}" not in recorded:
-        approved, other = other, approved
-    approved.write_bytes(ROWS)
-    other.write_bytes(b"other rows")
-    keep(desk.folder.approvals, JOB.hex(), commit_file(approved, recorded.format(root), bytes(32)))
-    desk.folder = Folder(root.rename(tmp_path / "restored"))
+async def test_a_copy_of_budgeted_data_is_refused_although_the_ledger_shows_no_budget(desk: Desk):
+    file = desk.folder.root / "rows.csv"
+    file.write_bytes(ROWS)
+    desk.approve(commit_file(file, "rows.csv", bytes(32)))
+    journal_of(desk.folder).append(Permit(Name.of(Kind.BUDGET, "ada/patients"), "", data=("ada/patients",), limit=9))
 
-    path = await desk.started().path(JOB)
+    with pytest.raises(LearnerError, match="a copy of ada/patients, which has a privacy budget"):
+        await desk.rows.path(desk.job)
 
-    assert path == desk.folder.root / approved.relative_to(root)
-    path.write_bytes(b"changed rows")
-    with pytest.raises(LearnerError, match="has changed since it was approved"):
-        await desk.started().path(JOB)
+
+async def test_a_copy_of_budgeted_data_is_refused_although_the_ledger_claims_to_charge_it(desk: Desk):
+    file = desk.folder.root / "rows.csv"
+    file.write_bytes(ROWS)
+    desk.bench.call(ORG, "register", Register("patients", bytes(32)), contract=SHARING)
+    desk.approve(commit_file(file, "rows.csv", bytes(32)), (Used("ada/patients", 1, None),))
+    private = replace(journal_of(desk.folder).read().last(Name.of(Kind.JOB, desk.job)), limit=1)
+    budget = Permit(Name.of(Kind.BUDGET, "ada/patients"), "", data=("ada/patients",), limit=9)
+    journal_of(desk.folder).append(private, budget)
+
+    with pytest.raises(LearnerError, match="a copy of ada/patients, which has a privacy budget"):
+        await desk.rows.path(desk.job)
+
+
+async def test_data_that_is_open_for_a_review_does_not_replace_the_approved_version(desk: Desk, tmp_path: Path):
+    (tmp_path / "other.csv").write_text("age\n1\n")
+    desk.add(tmp_path / "other.csv", "other")
+    desk.approve(SelectedDataSet("ada/patients", 1, desk.vault().records.version("patients").root))
+    await desk.rows.choose(desk.job, SelectedDataSet("ada/other", 1))
+
+    assert (await desk.rows.path(desk.job)).read_bytes() == ROWS
+    await desk.rows.close()

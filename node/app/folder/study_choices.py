@@ -1,0 +1,71 @@
+"""How a data owner reads its table in a study. The study's permit has this encrypted."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from node.analytics.data.choices import Choices, option
+from node.analytics.errors import AnalyticsError
+from node.base.codec import DecodeError, decode, encode
+from node.base.ports import Sealer
+from node.base.types import Digest
+from node.edge.storage.errors import FileError
+
+CODES: Final = ("missing", "real")
+DROPS: Final = ("drop_incomplete", "drop_undeclared")
+
+
+@dataclass(frozen=True, slots=True)
+class StudyChoices:
+    """How this member reads its table in a study."""
+
+    sha256: Digest
+    """Of the table's bytes. It identifies the same data in another study, whether as a file or as a data set."""
+    choices: bytes
+    """`node.analytics.data.choices.Choices` as JSON."""
+    read_as: tuple[str, ...]
+    notes: tuple[str, ...]
+
+    @property
+    def parsed(self) -> Choices:
+        """The decoded `choices`."""
+        return Choices.model_validate_json(self.choices)
+
+
+def choices_name(study: Digest, fingerprint: Digest) -> str:
+    """What the encryption binds the choices to. Up to 0.5.0, it was their file's name."""
+    return f"{study.hex()}-{fingerprint.hex()}.study"
+
+
+def seal_choices(sealer: Sealer, study: Digest, fingerprint: Digest, choices: StudyChoices) -> bytes:
+    """Encrypt the choices of the approval that has this fingerprint on the ledger."""
+    return sealer.seal(choices_name(study, fingerprint), encode(choices))
+
+
+def open_choices(sealer: Sealer, study: Digest, fingerprint: Digest | None, sealed: bytes) -> StudyChoices:
+    """Decrypt them. Raises `AnalyticsError`."""
+    id_ = study.hex()[:8]
+    record = f"the record of this member's approval of study {id_}"
+    if fingerprint is None or not sealed:
+        raise AnalyticsError(f"{record} is missing: approve it again with your data and options")
+    try:
+        return decode(StudyChoices, sealer.open(choices_name(study, fingerprint), sealed))
+    except (DecodeError, FileError) as error:
+        raise AnalyticsError(f"{record} cannot be decrypted: restore the data key, or amend the study") from error
+
+
+def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
+    """The options of `lepton study approve` that make these choices."""
+    codes = [(field, name, code) for field in CODES for name, own in getattr(choices, field).items() for code in own]
+    return [
+        *(option(flag_of(field), name) for field in ("omit", *DROPS) for name in getattr(choices, field)),
+        *(option(flag_of(field), name, code) for field, name, code in codes),
+        *(option("--read-as", hint) for hint in read_as),
+        *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
+        *(["--accept-exact"] if choices.accept_exact else []),
+    ]
+
+
+def flag_of(field: str) -> str:
+    """The option for a field of `Choices`."""
+    return f"--{field.replace('_', '-')}"

@@ -1,0 +1,50 @@
+"""An approval that the ledger has and the journal lacks is confirmed by approving again."""
+
+import pytest
+
+from node.app.folder.permits.store import journal_of
+from node.core.permits import Kind, Name, Stop
+from node.ledger.contracts.training import JobState
+from node.operator import OperatorRefusal
+from tests.members.test_approved_terms import propose_job
+from tests.tools.approvals import lose_approval
+from tests.tools.sharing import client
+from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
+
+pytestmark = pytest.mark.slow
+
+
+async def test_a_study_answers_again_after_its_lost_or_stopped_approval_is_repeated():
+    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+        study, m1 = await net.start(), net.cluster["m1"]
+        write_rows(m1, rows_of("m3"), "other.csv")
+        lose_approval(m1.folder, study)
+        assert (await net.ended(await net.ask()))["state"] == "refused"
+
+        with pytest.raises(OperatorRefusal, match="counts 60 rows or persons, but this one 80"):
+            await net.approve("m1", "other.csv")
+        assert (await owner.studies.approve(study.hex(), "rows.csv", omit=["score"])).accepted
+        assert (await net.run())["result"]["rows"] == 60
+
+        journal_of(m1.folder).append(Stop(Name.of(Kind.STUDY, study)))
+        assert (await net.ended(await net.ask()))["state"] == "refused"
+        outcome = await owner.studies.approve(study.hex())
+        assert "these options of your earlier approval still apply: --omit score" in outcome.notes
+        assert (await net.run())["result"]["rows"] == 60
+        with pytest.raises(OperatorRefusal, match="you have approved this study"):
+            await net.approve("m1")
+
+
+async def test_a_running_job_trains_after_its_lost_approval_is_repeated():
+    async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as owner:
+        job, m1 = await propose_job(net, 1, minimum=2), net.cluster["m1"]
+        await owner.jobs.approve(job.hex(), "rows.csv")
+        lose_approval(m1.folder, job)
+        await net.cluster["m2"].up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(lambda: m1.up.training.status()["trouble"], WAIT_S)
+        assert net.job(job).training_round == 0
+
+        assert (await owner.jobs.approve(job.hex(), "rows.csv")).accepted
+
+        await net.cluster.until(lambda: not net.job(job).active, WAIT_S)
+        assert net.job(job).state is JobState.DONE, net.job(job).reason

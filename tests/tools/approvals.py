@@ -1,0 +1,44 @@
+"""Puts a member's records of approvals into the states that backups and earlier releases leave."""
+
+import json
+import tempfile
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from node.app.folder.permits.approvals import last_permit, options_of, with_options
+from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
+from node.core.permits import Kind
+
+
+def gate_of(org, folder, clock):
+    return Gate(org, journal_of(folder), clock, lambda org: None, b"secret")
+
+
+def approvals_of(folder):
+    return journal_of(folder).read().permits(Kind.JOB, Kind.STUDY, stopped=True)
+
+
+def lose_approval(folder, id_):
+    """Replace the journal with one that lacks a job or study, as a backup from before its approval does."""
+    journal = journal_of(folder).read()
+    names = [permit.name for permit in journal.permits(stopped=True) if permit.name != last_permit(journal, id_).name]
+    with tempfile.TemporaryDirectory(dir=folder.root.parent) as root:
+        backup = Folder(Path(root))
+        journal_of(backup).append(*(entry for name in names for entry in journal.history(name)))
+        backup.permits.replace(folder.permits)
+
+
+def change_hints(folder, id_, read_as):
+    """Give an approval hints that only an earlier release would have accepted."""
+    permit = last_permit(journal_of(folder).read(), id_)
+    options = options_of(permit)
+    selection = replace(options.selection, read_as=read_as)
+    journal_of(folder).append(with_options(permit, replace(options, selection=selection)))
+
+
+def write_released(folder, name, selection, **fields):
+    """Write the record of 0.4.0. That of 0.5.0 has `matching=2`."""
+    folder.approvals.mkdir(parents=True, exist_ok=True)
+    (folder.approvals / f"{name}.json").write_text(json.dumps(asdict(selection) | fields, default=bytes.hex))
