@@ -12,6 +12,7 @@ from node.base.types import Card, Transaction, TransactionBody, endorsement_sign
 from node.core.permits import Kind, Refusal
 from node.edge.storage.identity import make_tls_secret, sign_card
 from node.engine.exchange.requests import ask_for
+from node.engine.replica import Submitted
 from node.engine.transfer.requests import KeyRequest, RecordRequest
 from node.ledger.contracts import membership, replicas, sharing
 from node.ledger.contracts.membership.types import Certificates
@@ -123,8 +124,7 @@ async def test_valid_blocks_cannot_grant_in_the_name_of_an_offline_owner(net):
     nonce = nonce_window(east.store.state, "west").highest + 1
     body = TransactionBody(east.chain, "west", nonce, until_ms, "sharing", "authorize", payload)
     grant = Transaction(body, node.sign(transaction_signing_bytes(body)))
-    for member in net.cluster.running:
-        await member.up.engine.submit((grant,))
+    east.engine._put(Submitted((grant,)))
     await net.cluster.until(lambda: east.store.chain.transaction(grant.id) is not None)
     assert east.store.chain.transaction(grant.id).receipt.accepted
     await vote_for(replace(stolen, sequence=3, node_key=net.west.card.body.node_key))
