@@ -13,8 +13,11 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
 from node.app.folder.audit_facts import Facts
+from node.app.folder.permits.overview import is_stopped_job
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
+from node.core.permits import Journal, Kind, Name
 from node.edge.storage import SqliteReader
 from node.ledger.contracts import sharing, studies, training
 from node.ledger.contracts.contract import view
@@ -193,6 +196,7 @@ def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
     plans = studies.studies_of(view(facts.state, studies.CONTRACT), facts.org, LISTED_MAX)
     jobs = training.newest_jobs(view(facts.state, training.CONTRACT), LISTED_MAX)
     subjects: list[studies.StudyView | training.JobView] = [*plans, *jobs]
+    journal = journal_of(facts.folder).read()
     for subject in subjects:
         queries = subject.asked if isinstance(subject, studies.StudyView) else None
         for approval in (approval for approval in subject.approvals if approval.org == facts.org):
@@ -202,6 +206,15 @@ def _approved_uses(facts: Facts) -> Iterator[ApprovedUse]:
                 "id": subject.id.hex(),
                 "name": subject.terms.name,
                 "org": subject.proposer,
-                "state": subject.state.name.lower(),
+                "state": _state_of(journal, subject),
                 "queries": queries,
             }
+
+
+def _state_of(journal: Journal, subject: studies.StudyView | training.JobView) -> str:
+    if isinstance(subject, training.JobView):
+        if is_stopped_job(journal, subject):
+            return "stopped"
+    elif journal.stop(Name.of(Kind.STUDY, subject.id)) is not None:
+        return "withdrawn"
+    return subject.state.name.lower()

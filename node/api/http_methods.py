@@ -150,6 +150,14 @@ METHODS: Final[Mapping[str, Method]] = {
         "Approve exactly what the first approver did.", shapes.Outcome, {"approval": Id}, {"comment": Text}
     ),
     "approvals.discard": Method("Drop a first approval.", shapes.WaitingApproval, {"approval": Id}),
+    "permits.list": Method("Who may use this member's data now.", list[shapes.PermitSummary], {}, {"all": bool}),
+    "permits.show": Method("A permit with its terms, history and releases.", shapes.PermitDetails, {"permit": Id}),
+    "permits.stop": Method(
+        "End or reject a permit. All members see why.", shapes.Outcome, {"permit": Id}, {"why": Text}
+    ),
+    "permits.confirm": Method(
+        "Accept new keys, or consent that only the ledger shows.", shapes.Outcome, {"permit": Id}, {"comment": Text}
+    ),
     "jobs.list": Method("The most recent jobs, newest first.", list[shapes.JobSummary]),
     "jobs.get": Method("A job with its recipe and metrics.", shapes.Job, _JOB),
     "jobs.propose": Method(

@@ -12,13 +12,13 @@ from typing_extensions import TypedDict
 from node.analytics.reports.format1 import report as reports
 from node.analytics.reports.format4.render.forest import Panels
 from node.analytics.reports.format4.render.survival import SurvivalFigure
-from node.api import approvals, audit, shapes
+from node.api import approvals, audit, permit_shapes, shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
     "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
     "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
-    "privacy_unit about server_optimizer"
+    "privacy_unit about server_optimizer stopped_here"
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
@@ -76,6 +76,8 @@ Status, JobSummary, Job = _public(shapes.Status), _public(shapes.JobSummary), _p
 StudySummary, Study = _public(shapes.StudySummary), _public(shapes.Study)
 StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySummary)
 WaitingApproval = _public(approvals.WaitingApproval)
+PermitSummary = _public(permit_shapes.PermitSummary)
+PermitDetails = _public(permit_shapes.PermitDetails)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 
 

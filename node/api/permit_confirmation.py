@@ -87,6 +87,9 @@ def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...]) -> Con
         rows += [(f"{prefix} ({label})", text) for label, text in _rows(journal, required)]
     if permit.name.kind is Kind.BUDGET and (own := journal.permit(permit.name)) is not None:
         rows.append(("replaces", limits_text(summary_of(journal, Item(own, "active")))))
+    if permit.name.kind is Kind.MEMBER and (pinned := journal.last(permit.name)) is not None:
+        keys = dict(term_rows(pinned))
+        rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
     if (stop := journal.stop(permit.name)) is not None:
         rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
     rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))

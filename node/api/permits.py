@@ -14,6 +14,7 @@ from node.api.errors import InvalidArgument
 from node.api.permit_confirmation import Confirmation, prepare, trail_fields
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.permit_text import details_of, one_line, summary_of
+from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.first_approvals import FirstApprovals
@@ -35,9 +36,13 @@ from node.operator.actor import caller
 DELIVERY_WAIT_S: Final = 5.0
 POLL_S: Final = 0.1
 MATCHES_MAX: Final = 5
+_STILL_SHOWN: Final = (
+    "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. The daemon's log "
+    "says why the ledger refused the withdrawal."
+)
 _EFFECTS: Final = {
     Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: lepton permit confirm {id}",
-    Kind.GRANT: "Your access rules no longer grant this data set to that member. Nothing sent is recalled.",
+    Kind.GRANT: BARS_AUTOMATIC,
     Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
 }
 
@@ -135,6 +140,8 @@ class Permits:
             else:
                 is_pending = True
                 notes += withdrawal.pending_notes(has_effect=True)
+        if not is_pending and await run_in_thread(lambda: self._is_claimed(stopped[0][0].name)):
+            notes.append(_STILL_SHOWN)
         code = PENDING if is_pending else ""
         return Outcome(b"", not is_pending, 0, not is_pending, code, "", tuple(map(one_line, notes)))
 
@@ -209,6 +216,10 @@ class Permits:
         with suppress(OSError):
             FirstApprovals(self._folder).drop(lambda first: first.decision.subject in ids, "it was stopped")
         return stopped
+
+    def _is_claimed(self, name: Name) -> bool:
+        with self._view() as view:
+            return any(item.state == "unconfirmed" and item.permit.name == name for item in view.items())
 
     async def _queue(self, withdrawal: Withdrawal) -> None:
         """Not through the daemon, which would take the ledger's lowest limit for a raise of the stopped budget."""

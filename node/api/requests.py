@@ -1,5 +1,7 @@
 """Requests for access to data sets, and the owners' decisions."""
 
+from dataclasses import replace
+
 from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
 from node.api.privacy import note_withheld_key
@@ -9,6 +11,11 @@ from node.authoring.files.checks.data import request_problems
 from node.base.types import Digest
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics
+
+BARS_AUTOMATIC = (
+    "This also bars that member from automatic grants of the data set, and ends those that it has. To lift the bar, "
+    "find it with `lepton permit list --all`, and confirm it."
+)
 
 
 class Requests:
@@ -89,9 +96,10 @@ class Requests:
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
     async def revoke(self, request: str, why: str) -> Outcome:
-        """Revoke a grant. This doesn't recall data that the requester has already received."""
+        """Revoke a grant, and bar automatic ones. This doesn't recall data that the requester has already received."""
         check_reason(why)
-        return await self._session.submit("access", "revoke", access.Revoke(await self._id(request), why))
+        outcome = await self._session.submit("access", "revoke", access.Revoke(await self._id(request), why))
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
 
     async def cancel(self, request: str) -> Outcome:
         """Cancel one of this member's requests, even if it was granted."""

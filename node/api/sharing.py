@@ -3,12 +3,14 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
 from node.api.privacy import note_withheld_key
+from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Question, Session
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
@@ -46,10 +48,10 @@ class Sharing:
         return outcome
 
     async def unauthorize(self, name: str, to: str) -> Outcome:
-        """Revoke an authorization. This doesn't recall data that `to` has already received."""
-        return await self._session.submit(
-            "sharing", "unauthorize", Unauthorize(self._session.full_name(name), parse_org(to))
-        )
+        """Revoke an authorization, and bar automatic grants. This doesn't recall data that `to` has received."""
+        call = Unauthorize(self._session.full_name(name), parse_org(to))
+        outcome = await self._session.submit("sharing", "unauthorize", call)
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
 
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:
         """Record on the ledger that a file of a data set was given to `to` outside Lepton.

@@ -122,7 +122,7 @@ def refuse(context: typer.Context, request: RequestId, why: Why, yes: Yes = Fals
 
 
 def revoke(context: typer.Context, request: RequestId, why: Why, json: Json = False) -> None:
-    """Revoke a grant.
+    """Revoke a grant, and bar that member from automatic grants of the data set.
 
     Members stop serving the data under this grant, and training stops using it. Data that was already received cannot
     be recalled. The next version of the data set gets a new key, which the other organisation does not receive.
@@ -164,7 +164,7 @@ def authorize(context: typer.Context, name: Name, to: Recipient, yes: Yes = Fals
 
 
 def unauthorize(context: typer.Context, name: Name, to: Recipient, json: Json = False) -> None:
-    """Revoke an authorisation.
+    """Revoke an authorisation, and bar that member from automatic grants of the data set.
 
     Data that was already received cannot be recalled.
 

@@ -6,7 +6,7 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any, TypeVar
 
-from node.app.folder.settings import Folder, read_settings
+from node.app.folder.settings import read_settings
 from node.cli.basics import MemberFolder, print_text
 from node.operator import LISTED_MAX, OperatorClient
 
@@ -27,12 +27,6 @@ def call_daemon(member: MemberFolder, call: Callable[[OperatorClient], Awaitable
 def remote_status() -> ModuleType:
     """The remote versions of these commands. Like the commands themselves, they are imported by name when needed."""
     return import_module("node.cli.remote_status")
-
-
-def print_pending_hint(member: MemberFolder) -> None:
-    """Print a hint below a list from the ledger, if the ledger lacks some of this member's withdrawals."""
-    if any(Folder(member.dir).withdrawals.glob("*.call")):
-        print_text("This list doesn't show withdrawals that are pending. To see them, run: lepton status")
 
 
 def print_truncation_hint(entries: Sequence[Any], command: str) -> None:

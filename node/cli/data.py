@@ -26,7 +26,7 @@ from node.cli.basics import (
     print_text,
 )
 from node.cli.common import call_member, report
-from node.cli.daemon import print_pending_hint, print_truncation_hint
+from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs
 from node.cli.progress import byte_bar, row_bar
 from node.cli.table import print_validation
@@ -336,7 +336,6 @@ def list_data(context: typer.Context, json: Json = False) -> None:
     _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)
     show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
-    print_pending_hint(context.obj)
 
 
 def _print_vault_differences(root: Path, listed: Sequence[DataSet]) -> None:

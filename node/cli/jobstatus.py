@@ -59,6 +59,8 @@ class Notices:
 
 def job_state(job: JobSummary) -> str:
     """The state to display: for a job whose participants are busy, the jobs that it waits behind."""
+    if job.get("stopped_here"):
+        return f"stopped here ({job['state']} on the ledger)"
     ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
     return f"queued behind {', '.join(ahead)}" if ahead else "failing" if is_failing(job) else job["state"]
 

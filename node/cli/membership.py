@@ -11,7 +11,7 @@ from node.api import Member, NotAccepted
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
 from node.app.folder.settings import Folder
-from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
 from node.cli.common import call_member, publish, report
 from node.cli.join import send_card
 from node.edge.storage import read_card, readable_card
@@ -127,11 +127,16 @@ def replace(
 
     The member creates the new card with `lepton keys reset` after a disk loss, and otherwise with `lepton keys rotate
     organisation --card-out FILE`. First verify its code or organisation key over another channel, such as a phone call:
-    the card's holder gets all of the member's rights.
+    the card's holder gets all of the member's rights on the ledger. It gets a member's data only after that member's
+    approver has confirmed the new keys with `lepton permit confirm`.
 
     Example: lepton network replace south-2.json
     """
     _vote(context, lambda member: member.network.replace(card), as_json=json)
+    print_note(
+        "After the vote, each member's approver must confirm the new keys before that member shares data with their "
+        "holder. To find them, run: lepton permit list"
+    )
 
 
 def adopt(

@@ -14,11 +14,12 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
     "approval": ("list", "confirm", "discard"),
+    "permit": ("list", "show", "stop", "confirm"),
     "program": ("new", "check", "show", "allow"),
 }
 """The commands, each with its subcommands. A command that is not listed needs the server."""
 
-_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|job|model|program|approval) (\w+))")
+_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|job|model|program|approval|permit) (\w+))")
 _FILE_APPROVAL: Final = re.compile(r"(lepton (?:study|job) approve \w+) --data FILE")
 
 

@@ -46,4 +46,9 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
     for query in waiting["queries"]:
         rows.append(("query", f"{query['analyst']} waits for you: lepton stats approve {query['id'][:8]}"))
     rows += [("waiting for a second approver", first["what"]) for first in await client.approvals.list()]
+    # A server of an older release has no permits.
+    if "permits.list" in user["methods"]:
+        for permit in await client.permits.list():
+            if permit["state"] == "unconfirmed":
+                rows.append(("unconfirmed", f"{permit['kind']}; to review: lepton permit show {permit['id'][:12]}"))
     return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]

@@ -86,6 +86,10 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]
     rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
+    for each in status.get("unconfirmed", ()):
+        rows.append(("unconfirmed", f"{each['what']}; to review: lepton permit show {each['id'][:12]}"))
+    if permits_error := status.get("permits_error"):
+        rows.append(("permits", permits_error))
     if paused := status.get("paused_because"):
         rows.append(("data use paused", paused))
     rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]

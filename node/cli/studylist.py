@@ -3,7 +3,7 @@
 import typer
 
 from node.cli.basics import Json, print_json, print_table
-from node.cli.daemon import call_daemon, print_pending_hint, print_truncation_hint, remote_status
+from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
 from node.operator import topics
 from node.operator.study_shapes import StudySummary
 
@@ -37,7 +37,6 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
     ]
     print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
     print_truncation_hint(studies, "lepton study show ID")
-    print_pending_hint(context.obj)
 
 
 def _privacy(study: StudySummary) -> str:

@@ -77,7 +77,7 @@ class DataGrant(TypedDict):
     """`any` for an authorization."""
     purpose: str
     state: str
-    """granted, lapsed, revoked or cancelled."""
+    """granted, lapsed, revoked or cancelled; at the owner also unconfirmed."""
     releases_rows: bool
     """Whether it allows fetching the data set and its key."""
     sealed_versions: list[int]

@@ -111,6 +111,10 @@ class CapabilityStatus(TypedDict):
     """How many people must approve a decision: `[approvals] people`."""
     first_approvals: NotRequired[list[dict[str, Any]]]
     """The decisions that wait for a second approver, each with `id`, `kind`, `subject`, `what` and `since_ms`."""
+    unconfirmed: list[dict[str, str]]
+    """Replaced keys, and consent in this member's name that its journal lacks, each with `id`, `kind` and `what`."""
+    permits_error: str | None
+    """Why `unconfirmed` cannot be determined."""
     paused_data: dict[str, str]
     """Why each data set is paused that may have lost an exclusion in a restore."""
     paused_because: str | None
@@ -254,6 +258,8 @@ class JobSummary(JobOptions):
     state: str
     """proposed, preparing, training, done, or why it ended."""
     reason: str
+    stopped_here: bool
+    """Whether this member has stopped its part in the job, whatever `state` says."""
     proposer: str
     rounds: int
     """The limit of `training_round`. In a tree job, both count sums: see `boosting`."""

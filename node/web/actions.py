@@ -28,6 +28,7 @@ ACTIONS = frozenset(
         *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
         *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw"),
         *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
+        *("permits.stop", "permits.confirm"),
         *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
@@ -46,7 +47,7 @@ TWO_PERSON_ACTIONS = ("studies.approve", "requests.grant", "sharing.authorize", 
 """With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query", "approval"}
+) | {"org", "card", "motion", "study", "query", "approval", "permit"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20

@@ -17,6 +17,8 @@ SECOND_APPROVAL = "Waiting for a second approver: {what}"
 STUDY_PROPOSED = "{by} proposed a study: {study}"
 STUDY_AMENDED = "{by} proposed an amendment to a study: {study}"
 STUDY_PAUSED = "A study is paused after an opt-out: {study}"
+KEYS_REPLACED = "A member's keys were replaced, and wait for your confirmation: {what}"
+UNCONFIRMED = "The ledger shows consent in your name that your own records lack: {what}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +34,7 @@ class Need:
 
 def warnings(status: Status, *, with_details: bool) -> list[Need]:
     """The daemon's warnings. The details of a training error may quote the member's data."""
-    errors = [status["silent_because"], status["unfit_because"], *status["warnings"]]
+    errors = [status["silent_because"], status["unfit_because"], status.get("permits_error"), *status["warnings"]]
     errors += [f"Pending on the ledger, and in force here: {each['what']}." for each in status.get("withdrawals", ())]
     if paused := status.get("paused_because"):
         errors.append(f"All use of data is paused: {paused}.")
@@ -58,10 +60,12 @@ async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
     requests, agreements = await member.requests.list(), await member.agreements.list()
     joining, (studies, queries) = await applicants(member, network), await member.studies.waiting()
     held = await asyncio.to_thread(lambda: {entry.task.hex() for entry in TaskStore(Folder(folder).tasks).waiting()})
-    firsts = (await member.status()).get("first_approvals", ())
+    status = await member.status()
+    firsts = status.get("first_approvals", ())
     half_done = {first["subject"] for first in firsts if first["kind"] != "allow-without"}
     undecided = needs(org, jobs, network, requests, agreements, joining, studies, queries)
     return [
+        *(_confirmation(claim) for claim in status.get("unconfirmed", ()) if claim["id"] not in half_done),
         *(need for need in undecided if need.link.rpartition("/")[2] not in half_done),
         *(Need(SECOND_APPROVAL, {"what": first["what"]}, _page_of(first)) for first in firsts),
         *(
@@ -69,6 +73,11 @@ async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
             for id_ in sorted(held - half_done)
         ),
     ]
+
+
+def _confirmation(claim: Mapping[str, str]) -> Need:
+    text = KEYS_REPLACED if claim["kind"] == "member" else UNCONFIRMED
+    return Need(text, {"what": claim["what"]}, f"/permits?id={claim['id']}")
 
 
 def _page_of(first: Mapping[str, Any]) -> str:
@@ -94,6 +103,7 @@ def needs(
         Need("{by} proposed a training job: {job}", {"by": job["proposer"], "job": job["name"]}, f"/jobs/{job['id']}")
         for job in jobs
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
+        if not job.get("stopped_here")
     ]
     items += [
         Need(STUDY_PAUSED, {"study": one["name"]}, f"/studies/{one['id']}")

@@ -1,4 +1,4 @@
-"""The one table of who may do what, in the dashboard and the API alike. See docs/people.md.
+"""The one table of who may do what, and what that releases, in the dashboard and the API. See docs/people.md.
 
 An action is named after its `node.api` method or its page. A route's `name` is its action, for which the guard
 checks the role. If the rule depends on an assignment, or the request has arguments, the handler calls `require`.
@@ -28,6 +28,17 @@ if TYPE_CHECKING:
     from node.web.sessions import User
 
 Subject = Literal["study", "query", "job", "model"]
+Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values"]
+"""The most that an action gives out. A reply adds more only for users who may take the action that declares it.
+
+- `ledger`: what all members see, and this member's status.
+- `records`: this member's permits and audit trail, and the names of its data, but nothing that rows determine.
+- `metrics`: this member's own metrics of a job, and the feature importances of its model.
+- `results`: the models and statistics of jobs and studies.
+- `values`: notes, options, logs and errors, which may quote rows.
+
+An action that gives consent only writes a permit. What other members then get passes the gate.
+"""
 
 
 class Forbidden(ExplainedError):
@@ -58,42 +69,51 @@ QUERIES_AND_VALIDATION: Final = (*QUERIES, "stats.validate")
 _READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
 """These need no assignment, but default to an analyst's own study too."""
 
-_ROWS: Final[tuple[tuple[Rule, tuple[str, ...]], ...]] = (
+_ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     # The handlers of these routes require the action that the request names.
-    (_ALL, ("dispatch",)),
-    # The ledger, and this member's status. These change nothing, and return neither data nor model parameters.
-    (_ALL, ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources", "pages.members")),
-    (_ALL, ("pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
-    (_ALL, ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
-    (_ALL, ("stats.list", "stats.get", "member.whoami", "calls.wait", "api.document")),
-    (Rule(("auditor",)), ("audit.trail", "audit.export")),
+    (_ALL, "nothing", ("dispatch", "calls.wait")),
+    (_ALL, "nothing", ("member.whoami", "api.document")),
+    # These change nothing.
+    (_ALL, "ledger", ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources")),
+    (_ALL, "ledger", ("pages.members", "pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
+    (_ALL, "ledger", ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
+    (_ALL, "ledger", ("stats.list", "stats.get")),
+    (Rule(("auditor",)), "records", ("audit.trail", "audit.export")),
+    (Rule(("auditor", "approver")), "records", ("permits.list",)),
     # Analysis.
-    (_ANALYST, ("studies.propose", "jobs.propose", "uploads")),
-    (Rule(assigned="study"), ("studies.amend", *QUERIES_AND_VALIDATION)),
-    (Rule(assigned="query"), ("stats.result", "stats.download", "stats.cancel")),
-    (Rule(assigned="job"), ("jobs.continue_from", "jobs.start")),
-    (Rule(assigned="model"), ("models.download", "models.restore")),
-    (Rule(("approver",), "job"), ("jobs.withdraw", "jobs.stop", "programs.get")),
-    # This member's own metrics of a job, and the feature importances of its model.
-    (Rule(("viewer", "auditor", "approver"), "job"), ("jobs.metrics", "model_cards.create")),
+    (_ANALYST, "nothing", ("uploads",)),
+    (_ANALYST, "ledger", ("studies.propose", "jobs.propose")),
+    (Rule(assigned="study"), "ledger", ("studies.amend",)),
+    (Rule(assigned="study"), "results", QUERIES_AND_VALIDATION),
+    (Rule(assigned="query"), "results", ("stats.result", "stats.download")),
+    (Rule(assigned="query"), "ledger", ("stats.cancel",)),
+    (Rule(assigned="job"), "ledger", ("jobs.start",)),
+    (Rule(assigned="job"), "results", ("jobs.continue_from",)),
+    (Rule(assigned="model"), "results", ("models.download", "models.restore")),
+    (Rule(("approver",), "job"), "ledger", ("jobs.withdraw", "jobs.stop", "programs.get")),
+    (Rule(("viewer", "auditor", "approver"), "job"), "metrics", ("jobs.metrics", "model_cards.create")),
     # Decisions.
-    (_APPROVER, ("member.waiting", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw")),
-    (_APPROVER, ("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave")),
-    (_APPROVER, ("requests.refuse", "requests.revoke", "agreements.withdraw", "data.choices")),
-    (_APPROVER, ("approvals.list", "approvals.confirm", "approvals.discard")),
-    (_APPROVER, ("programs.allow", "privacy.charge_summary")),
-    # Notes on this member's data, which may quote it.
-    (_APPROVER, ("data.notes",)),
-    # Paths on the server; logs and errors, which may quote rows; job files that the server itself builds and runs.
-    (_ADMIN, ("server.files", "jobs.logs", "jobs.build")),
-    (_ADMIN, ("studies.allow_without", "jobs.share_model")),
-    (_ADMIN, ("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
-    (_ADMIN, ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
-    (_ADMIN, ("resources.lease", "resources.release", "tasks.stop", "tasks.review")),
-    (_ADMIN, ("network.invite", "network.admit", "network.support", "network.withdraw")),
-    (_ADMIN, ("network.suspend", "network.remove")),
+    (_APPROVER, "ledger", ("member.waiting", "studies.refuse", "studies.withdraw", "stats.refuse")),
+    (_APPROVER, "ledger", ("jobs.refuse", "jobs.leave", "requests.refuse", "requests.revoke", "agreements.withdraw")),
+    (_APPROVER, "ledger", ("programs.allow", "privacy.charge_summary")),
+    (_APPROVER, "records", ("data.choices", "permits.stop", "permits.confirm")),
+    (_APPROVER, "values", ("data.notes", "studies.review", "studies.approve", "stats.approve", "jobs.approve")),
+    (_APPROVER, "values", ("approvals.list", "approvals.confirm", "approvals.discard", "permits.show")),
+    # Paths on the server; logs and errors; job files that the server itself builds and runs.
+    (_ADMIN, "values", ("server.files", "jobs.logs", "jobs.build")),
+    (_ADMIN, "values", ("data.add", "tasks.review")),
+    (_ADMIN, "results", ("jobs.share_model",)),
+    (_ADMIN, "ledger", ("studies.allow_without", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
+    (_ADMIN, "ledger", ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
+    (_ADMIN, "ledger", ("resources.lease", "resources.release", "tasks.stop")),
+    (_ADMIN, "ledger", ("network.invite", "network.admit", "network.support", "network.withdraw")),
+    (_ADMIN, "ledger", ("network.suspend", "network.remove")),
 )
-PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, actions in _ROWS for action in actions}
+PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, _, actions in _ROWS for action in actions}
+RELEASES: Final[Mapping[str, Releases]] = {
+    **dict.fromkeys(PUBLIC, "nothing"),
+    **{action: releases for _, releases, actions in _ROWS for action in actions},
+}
 ARGUMENTS: Final = {
     "data": "server.files",
     "allow_without_me": "studies.allow_without",

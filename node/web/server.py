@@ -19,7 +19,7 @@ from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
-from node.web import data, decisions, files, history, jobs, members, overview, resources, studies
+from node.web import data, decisions, files, history, jobs, members, overview, permits, resources, studies
 from node.web.access_log import AccessLog
 from node.web.actions import Actions
 from node.web.api.calls import Calls
@@ -84,6 +84,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
         page("/queries/{query}", studies.query_detail, "pages.studies"),
         Route("/queries/{query}/result.{format}", files.query_result, name="stats.download"),
         page("/approvals", decisions.second_approvals, "approvals.list"),
+        page("/permits", permits.permits, "permits.list"),
         page("/data", data.data, "pages.data"),
         page("/requests/{request}", data.request, "pages.data"),
         page("/agreements/{agreement}", data.agreement, "pages.data"),

@@ -61,6 +61,7 @@ ANALYSIS = {
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
+    *("permits.list", "permits.show", "permits.stop", "permits.confirm"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),
     *("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave", "jobs.stop", "jobs.withdraw"),
     *(
@@ -74,7 +75,7 @@ DECISIONS = {
 }
 PERMITTED = {
     "viewer": READING,
-    "auditor": READING | {"audit.trail", "audit.export"},
+    "auditor": READING | {"audit.trail", "audit.export", "permits.list"},
     "analyst": READING | ANALYSIS,
     "approver": READING | DECISIONS,
     "admin": {*METHODS, "uploads"},

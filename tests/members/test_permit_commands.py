@@ -8,15 +8,30 @@ from contextlib import asynccontextmanager
 import pytest
 from typer.testing import CliRunner
 
-from node.api import InvalidArgument, Member
+from node.api import DaemonRefused, InvalidArgument, Member
+from node.api.remote import RemoteMember
+from node.app.admin.doctor.permits import probe_journal
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.reporting import ConsentReport
 from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder, Settings, write_settings
+from node.app.folder.users import Users
+from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.types import OrgId
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Permit, Stop
 from node.ledger.contracts import access, privacy, rules
 from node.ledger.contracts.access import Operation
+from node.ledger.overlay import Overlay
+from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
+from node.web.notifications.events import current_events
+from tests.members.test_two_approvers import ANA, BEN, TWO, by
+from tests.members.test_web import dashboard
+from tests.members.test_web_access import proposed, signed_in
+from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows, client, grant, say
+from tests.tools.study_cluster import study_cluster
 
 M1, M2 = OrgId("m1"), OrgId("m2")
 DATA = "m1/rows"
@@ -86,7 +101,7 @@ async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path
 
         await cluster.until(lambda: not cluster[M1].up.backend.status()["withdrawals"])
         assert outcome.notes[0].endswith(f"lepton permit stop {id_[:12]}")
-        assert (await member.contracts.get("open"))["history"][0]["data"] == []
+        assert (await member.contracts.get("open"))["history"][-1]["data"] == []
         assert (await only(member, "rule"))["state"] == "stopped"
 
 
@@ -135,3 +150,116 @@ async def test_the_commands_need_neither_the_daemon_nor_a_readable_ledger(tmp_pa
         assert "[red]\ufffd[2J\ufffdx" in listed
         assert stopped["code"] == "pending"
         assert "stopped by its owner" in await command(cluster, "permit", "show", id_)
+
+
+async def test_a_revived_grant_is_reported_and_does_not_look_valid(tmp_path):
+    async with granted(tmp_path) as (cluster, member, id_):
+        authorization = (await member.sharing.authorize("rows", M2)).id
+        assert (await member.status())["unconfirmed"] == []
+        assert (await member.data.list())[0]["authorized"] == [M2]
+
+        stop_locally(cluster, Kind.GRANT, id_)
+        stop_locally(cluster, Kind.GRANT, authorization)
+
+        assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_, authorization]
+        assert f"lepton permit show {id_[:12]}" in await command(cluster, "status")
+        events = await current_events(member, cluster[M1].folder.root, M1)
+        assert [event.page for event in events] == [f"/permits?id={each}" for each in (id_, authorization)]
+        assert not (await member.requests.get(id_))["stands"]
+        (data,) = await member.data.list()
+        assert (data["authorized"], {each["state"] for each in data["grants"]}) == ([], {"revoked"})
+        await member.permits.stop(authorization)
+        assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_]
+
+
+async def test_the_status_reports_a_malformed_ledger(tmp_path):
+    class Forged(Overlay):
+        revision = 0
+
+        def get(self, key):
+            return b"forged" if b"request/" in key else super().get(key)
+
+    async with granted(tmp_path) as (cluster, _, _):
+        node = cluster[M1].up
+        state = PendingState(M1, node.chain, Forged(node.store.state), WithdrawalFiles(cluster[M1].folder))
+
+        assert "damaged or forged" in ConsentReport(node.gate, state, lambda: False).status()["permits_error"]
+
+
+async def test_a_confirmation_needs_two_people_and_a_stop_voids_the_first(tmp_path):
+    async with study_cluster(2, analyst=False, settings=TWO) as net, client(net.cluster[M1]) as member:
+        write_settings(net.cluster[M1].folder.root, Settings(org=M1, listen=net.cluster[M1].listen, **TWO))
+        id_ = (await only(member, "member"))["id"]
+        await by(ANA, member.permits.stop(id_))
+
+        assert (await by(ANA, member.permits.confirm(id_))).code == AWAITS_SECOND
+        with pytest.raises(DaemonRefused, match="you gave the first approval"):
+            await by(ANA, member.approvals.confirm(id_))
+        stop_locally(net.cluster, Kind.MEMBER, M2)
+        with pytest.raises(DaemonRefused, match="nothing was approved"):
+            await by(BEN, member.approvals.confirm(id_))
+        await by(ANA, member.permits.confirm(id_))
+        assert (await only(member, "member"))["state"] == "stopped"
+        await by(BEN, member.approvals.confirm(id_))
+
+        pin = await only(member, "member")
+        assert (pin["state"], pin["person"]) == ("active", "ben")
+        assert (await member.audit.trail())["entries"][-1]["event"] == "permit-confirmed"
+
+
+async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
+    async with (
+        study_cluster(2, analyst=False) as net,
+        dashboard(net.cluster) as (m1, _, browser),
+        Member(m1.folder.root) as member,
+    ):
+        study = (await net.start(amends=await net.start(), quota=50)).hex()
+        job = await proposed(m1)
+        await net.cluster.kill(M2)
+        assert (await member.permits.show(study))["quota"] == 50
+        with pytest.raises(InvalidArgument, match="lepton study approve"):
+            await member.permits.confirm(study)
+
+        outcome = await member.permits.stop(study, why="Consent ended.")
+        stop_locally(net.cluster, Kind.JOB, job)
+
+        assert outcome.code == "pending"
+        listed = [(each["state"], each["reason"]) for each in await member.studies.list()]
+        assert listed == [("withdrawn", "m1 withdrew: Consent ended.")] * 2
+        assert "stopped here" in await command(net.cluster, "job", "list")
+        for path in ("/studies", f"/studies/{study}", "/data"):
+            assert "state withdrawn" in (await browser.open(path))[2], path
+        for path in ("/jobs", f"/jobs/{job}"):
+            assert "stopped here" in (await browser.open(path))[2], path
+
+
+async def test_an_approver_confirms_in_the_dashboard_and_stops_remotely(tmp_path):
+    async with Cluster(2) as cluster, dashboard(cluster) as (m1, login, _):
+        await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
+        id_ = (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
+        stop_locally(cluster, Kind.GRANT, id_)
+        journal_of(m1.folder).append(Permit(Name.of(Kind.KEY, DATA, M2), "<script>\u202e"))
+        users = {role: await signed_in(m1, login, role, roles=[role]) for role in ("approver", "auditor", "analyst")}
+        approver = users["approver"]
+
+        for path, expected in (("/permits?all=yes", [200, 200, 403]), (f"/permits?id={id_}", [200, 403, 403])):
+            assert [(await user.open(path))[0] for user in users.values()] == expected
+        assert "your own records lack" in (await approver.open("/"))[2]
+        assert "&lt;script&gt;\ufffd" in (await approver.open("/permits"))[2]
+        assert "raw rows" in await confirmed(approver, "permits.confirm", {"permit": id_})
+        async with RemoteMember(login.address, token=Users(m1.folder).issue("approver", "token", 600)) as remote:
+            assert (await remote.permits.show(id_))["state"] == "active"
+            await remote.permits.stop(id_)
+            assert (await only(remote, "grant"))["state"] == "stopped"
+
+
+def test_the_doctor_finds_a_damaged_or_lost_journal(tmp_path):
+    folder = Folder(tmp_path)
+    assert probe_journal(folder) is None
+    journal_of(folder).append(Stop(Name.of(Kind.MEMBER, M2), "a reason"))
+    assert probe_journal(folder) is None
+
+    folder.permits.write_bytes(folder.permits.read_bytes().replace(b"a reason", b"a season"))
+    assert "is damaged" in probe_journal(folder)
+    folder.permits.unlink()
+    assert "is missing" in probe_journal(folder)

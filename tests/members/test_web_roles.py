@@ -25,7 +25,8 @@ FORMS = {
     "auditor": "",
     "analyst": "studies.propose",
     "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
-    "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw",
+    "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw "
+    "permits.stop permits.confirm",
 }
 """What each role may submit without an assignment, written down independently of the table."""
 
@@ -44,16 +45,33 @@ async def upload(browser, name, content):
     return await asyncio.to_thread(send)
 
 
-async def test_every_route_form_and_api_method_has_a_row(monkeypatch):
+async def test_every_route_form_and_api_method_declares_its_roles_and_what_it_releases(monkeypatch):
     build, built = server.application, []
     monkeypatch.setattr(server, "application", lambda *arguments: built.append(build(*arguments)) or built[0])
     async with served():
         names = {route.name for route in built[0]._app.routes}
 
-    listed = [action for _, row in permissions._ROWS for action in row]
+    listed = [action for _, _, row in permissions._ROWS for action in row]
     assert {*names, *actions.ACTIONS, *METHODS} - {*listed, *permissions.PUBLIC} == set()
+    assert {*names, *actions.ACTIONS, *METHODS} - permissions.RELEASES.keys() == set()
     assert len(listed) == len(set(listed))
     assert not permissions.allows(ROLES, "an.action.without.a.row", is_assigned=True)
+
+
+@pytest.mark.parametrize(
+    ("role", "is_assigned", "expected"),
+    [
+        ("viewer", True, {"metrics"}),
+        ("auditor", True, {"metrics", "records"}),
+        ("analyst", False, set()),
+        ("analyst", True, {"metrics", "results"}),
+        ("approver", True, {"metrics", "records", "values"}),
+    ],
+)
+def test_each_role_gets_only_its_kinds_of_release(role, is_assigned, expected):
+    allowed = [action for action in permissions.RELEASES if permissions.allows([role], action, is_assigned=is_assigned)]
+
+    assert {permissions.RELEASES[action] for action in allowed} == {"nothing", "ledger", *expected}
 
 
 async def test_each_role_can_submit_only_its_forms():

@@ -15,7 +15,7 @@ from node.api.session import Question, always_confirm, warn
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
-    from node.api.remote.oversight import RemoteApprovals, RemoteAudit
+    from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
     from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
 
@@ -127,6 +127,13 @@ class RemoteMember(Member):
         from node.api.remote.oversight import RemoteApprovals
 
         return RemoteApprovals(self._session)
+
+    @cached_property
+    def permits(self) -> "RemotePermits":
+        """Who may use the member's data now."""
+        from node.api.remote.oversight import RemotePermits
+
+        return RemotePermits(self._session)
 
     @cached_property
     def audit(self) -> "RemoteAudit":

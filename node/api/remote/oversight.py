@@ -1,10 +1,11 @@
-"""Second approvals and the audit trail on a server."""
+"""Permits, second approvals and the audit trail on a server."""
 
 from pathlib import Path
 from typing import Final
 
 from node.api.approvals import Approvals
 from node.api.audit import Audit
+from node.api.permits import Permits
 from node.api.remote.forwarding import RemoteSession, remote
 from node.base.atomic_files import atomic_write
 
@@ -14,6 +15,11 @@ EXPORT_BYTES_MAX: Final = 4 << 30
 @remote("approvals")
 class RemoteApprovals(Approvals):
     """The methods of `Approvals`."""
+
+
+@remote("permits")
+class RemotePermits(Permits):
+    """The methods of `Permits`."""
 
 
 @remote("audit")

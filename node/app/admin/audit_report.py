@@ -32,6 +32,7 @@ _APPROVALS: Final = {
     "job-approved": "job",
     "query-approved": "query",
     "access-granted": "grant",
+    "permit-confirmed": "permit",
     BY_RULES: "grant",
 }
 """For each event that permits uses, the field with the id that they name as their `basis`."""

@@ -13,6 +13,7 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.exits import Exits, declared_exits
 from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.gate import ConsentGate
+from node.app.daemon.consent.reporting import ConsentReport
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
@@ -86,6 +87,7 @@ class MemberNode(LedgerNode):
         self._follower = LedgerFollower(self.org, self.journal, self._pending, clock, stale)
         self._data_exits = DataExits(self.gate, self._pending)
         self._task_exits = TaskExits(self.gate, self._pending)
+        self._report = ConsentReport(self.gate, self._pending, stale)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
         self._assemble_work(clock, entropy, members)
@@ -214,6 +216,7 @@ class MemberNode(LedgerNode):
             self.training.results,
             self._sign_off,
             lambda *call: self._decisions.submit_approved(*call),
+            self._report.with_stop,
         )
 
     def _assemble_backend(
@@ -228,6 +231,7 @@ class MemberNode(LedgerNode):
             withdrawals,
             self._assemble_decisions(withdrawals),
             upkeep,
+            self._report,
             self.auditor,
             self.renewal,
             self.duties,
@@ -268,6 +272,7 @@ class MemberNode(LedgerNode):
             engine=self.engine,
             store=self.store,
             gate=self._decisions,
+            report=self._report,
             approvals=approvals,
             studies=self.studies,
             job_files=job_files,

@@ -6,6 +6,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
+from node.app.daemon.consent.reporting import ConsentReport
 from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
@@ -62,6 +63,7 @@ class Backend:
         engine: Engine,
         store: Store,
         gate: DecisionGate,
+        report: ConsentReport,
         approvals: Approvals,
         studies: StudyCalls,
         job_files: JobFiles,
@@ -76,9 +78,10 @@ class Backend:
         self._engine = engine
         self._store = store
         self._gate = gate
+        self._report = report
         self._approvals = approvals
         self.studies = studies
-        self._queries = {**QUERIES, **studies.topics()}
+        self._queries = {**QUERIES, **report.topics(), **studies.topics()}
         self._job_files = job_files
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
@@ -326,6 +329,7 @@ class Backend:
             "purpose": job.terms.purpose,
             "state": job.state.name.lower(),
             "reason": job.reason,
+            "stopped_here": self._report.is_stopped(job),
             "proposer": job.proposer,
             "rounds": job.terms.rounds,
             "boosting": read_boosting(job, self._training.results),

@@ -8,7 +8,7 @@ from typing import Literal
 from node.api import Member
 from node.api.jobs import ACTIVE
 from node.api.shapes import Status
-from node.web.attention import SECOND_APPROVAL, STUDY_PAUSED, Need, decisions
+from node.web.attention import KEYS_REPLACED, SECOND_APPROVAL, STUDY_PAUSED, UNCONFIRMED, Need, decisions
 
 _SUBJECTS = {
     "jobs": "A training job",
@@ -23,6 +23,8 @@ _SUBJECTS = {
 _TITLES = {
     SECOND_APPROVAL: "A decision waits for a second approver",
     STUDY_PAUSED: "A study is paused until you decide",
+    KEYS_REPLACED: "A member's keys were replaced, and wait for your confirmation",
+    UNCONFIRMED: "The ledger shows consent in your name that your own records lack",
 }
 
 

@@ -42,7 +42,7 @@ def english():
     texts |= {sentence for _, sentence in messages.FAILURES} | {title for title, _ in charts.METRICS.values()}
     texts |= {*remedies.LABELS.values(), *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
-    texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED}
+    texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.KEYS_REPLACED, attention.UNCONFIRMED}
     texts |= {attention.SECOND_APPROVAL, attention.STUDY_PAUSED, sign_in.NOT_SIGNED_IN}
     for path in PLACE.glob("templates/*.html"):
         texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}

@@ -10,6 +10,7 @@ from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
+from node.app.admin.doctor.permits import damaged_journal
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
@@ -54,6 +55,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         training,
         compute,
         waiting,
+        damaged_journal,
         missing_data,
         released_data,
         sources,

@@ -192,6 +192,8 @@ class Snapshot:
     managed_cluster: str | None = None
     """The class of the Dask cluster that the daemon starts on demand, if any."""
     sources: tuple[SourceInfo, ...] = ()
+    journal_error: str | None = None
+    """Why the journal of permits cannot be read."""
     lepton: str = "lepton"
     """The command prefix for this member, for use in advice."""
     installed_version: str = __version__

@@ -47,6 +47,7 @@ class StudyCalls:
     sign_off: SignOff
     submit: Callable[[bytes, str, str, bytes], Awaitable[Outcome]]
     """`DecisionGate.submit_approved`."""
+    with_stop: Callable[[StudySummary], StudySummary]
 
     def topics(self) -> Mapping[str, Query]:
         """The topics whose documents depend on this member."""
@@ -151,7 +152,8 @@ class StudyCalls:
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
-        return {**study_summary(self.state, study, self._now_ms()), "paused": self.data.is_paused(study)}
+        summary = study_summary(self.state, study, self._now_ms())
+        return self.with_stop({**summary, "paused": self.data.is_paused(study)})
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
         return query_summary(state, *self._query(query), self.org)

@@ -6,10 +6,11 @@ from typing import Final, Literal
 
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.unconfirmed import unconfirmed
-from node.app.folder.stored_ledger import has_blocks
 from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name, Permit, Refusal, gate
 from node.core.permits.journal import FINISHED
+from node.ledger.contracts.training import JobState, JobView
+from node.ledger.system import HEAD_KEY
 
 State = Literal["active", "unconfirmed", "stopped", "expired", "ended"]
 
@@ -35,7 +36,7 @@ class Item:
 def claims_of(shown: Shown) -> list[Permit] | None:
     """What the ledger shows but the journal lacks; None if the state is malformed."""
     try:
-        return unconfirmed(shown) if has_blocks(shown.state) else []
+        return [] if shown.state.get(HEAD_KEY) is None else unconfirmed(shown)
     except MALFORMED:
         return None
 
@@ -66,6 +67,16 @@ def state_of(journal: Journal, permit: Permit, now_ms: int) -> State:
     if permit.name.kind is Kind.BUDGET and permit.limit is None:
         return "ended"
     return "active"
+
+
+def is_stopped_job(journal: Journal, job: JobView) -> bool:
+    """Whether this member has stopped a job, although the job's state on the ledger doesn't say so."""
+    if job.state not in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING, JobState.DONE):
+        return False
+    name = Name.of(Kind.JOB, job.id)
+    permit = journal.last(name)
+    has_ended = permit is not None and permit.expires_ms == FINISHED
+    return journal.stop(name) is not None or (has_ended and job.state is not JobState.DONE)
 
 
 def label_of(name: Name) -> str:

@@ -1,0 +1,28 @@
+"""Checks the journal of permits."""
+
+from collections.abc import Iterator
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.snapshot import Snapshot
+from node.app.folder.permits.store import JournalFile
+from node.app.folder.settings import FOLDER_TAG, Folder
+
+
+def probe_journal(folder: Folder) -> str | None:
+    """Why the journal cannot be read; None if it can, or if the folder has never had one."""
+    try:
+        if folder.permits.exists() and folder.permits.stat().st_size:
+            # A new reader verifies the checksums of all entries.
+            JournalFile(folder).read()
+        elif folder.format.exists() and folder.format.read_bytes() == FOLDER_TAG:
+            return f"{folder.permits} is missing or empty, so this member has lost its permits, stops and spending"
+    except OSError as error:
+        return str(error)
+    return None
+
+
+def damaged_journal(snapshot: Snapshot) -> Iterator[Finding]:
+    """No data leaves a member without its journal."""
+    if snapshot.journal_error is not None:
+        advice = "stop the daemon, and follow docs/permits.md#if-the-journal-is-damaged-or-lost"
+        yield Finding("permits", Severity.PROBLEM, snapshot.journal_error, advice)
