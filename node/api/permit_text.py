@@ -8,6 +8,7 @@ from typing import Final
 
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.api.privacy import DELTA_MAX, DELTA_MIN
+from node.app.folder.permits.access_rules import GRANTS
 from node.app.folder.permits.overview import Item
 from node.app.folder.permits.shown import RuleOptions
 from node.base.codec import decode
@@ -67,7 +68,8 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
 def details_of(journal: Journal, item: Item, replaced: Collection[str]) -> PermitDetails:
     """The summary with the terms, the history and the latest releases."""
     permit = item.permit
-    releases = journal.releases(permit.name)
+    # The entry that counts a grant for the access rules lets nothing out.
+    releases = [release for release in journal.releases(permit.name) if not release.slot.startswith(f"{GRANTS} ")]
     return {
         **summary_of(journal, item, replaced),
         "terms": dict(term_rows(permit)),
