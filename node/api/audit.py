@@ -13,7 +13,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
 from node.app.folder.audit_facts import Facts
-from node.app.folder.permits.overview import is_stopped_job
+from node.app.folder.permits.overview import is_stopped_job, withdrawal_stop
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
@@ -215,6 +215,6 @@ def _state_of(journal: Journal, subject: studies.StudyView | training.JobView) -
     if isinstance(subject, training.JobView):
         if is_stopped_job(journal, subject):
             return "stopped"
-    elif journal.stop(Name.of(Kind.STUDY, subject.id)) is not None:
+    elif withdrawal_stop(journal, Name.of(Kind.STUDY, subject.id)) is not None:
         return "withdrawn"
     return subject.state.name.lower()

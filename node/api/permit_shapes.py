@@ -13,6 +13,7 @@ class PermitSummary(TypedDict):
     """active, unconfirmed, stopped, expired or ended."""
     title: str
     data: list[str]
+    """Data sets as `owner/name`, and files by their path in the member's folder."""
     recipients: list[str]
     blocked: list[str]
     """The recipients that get nothing now, because their keys are unconfirmed or stopped."""

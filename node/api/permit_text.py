@@ -9,6 +9,7 @@ from typing import Final
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.api.privacy import DELTA_MAX, DELTA_MIN
 from node.app.folder.permits.access_rules import GRANTS
+from node.app.folder.permits.approvals import option_rows, options_of
 from node.app.folder.permits.overview import Item
 from node.app.folder.permits.shown import RuleOptions
 from node.base.codec import decode
@@ -42,7 +43,7 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
         "kind": permit.name.kind.name.lower(),
         "state": item.state,
         "title": one_line(permit.title),
-        "data": [one_line(data) for data in permit.data],
+        "data": [one_line(data) for data in _data(permit)],
         "recipients": [one_line(org) for org in permit.orgs],
         "blocked": [one_line(org) for org in blocked],
         "expires_ms": permit.expires_ms or None,
@@ -110,7 +111,15 @@ def summary_rows(permit: PermitSummary) -> list[Row]:
 
 def term_rows(permit: Permit) -> list[Row]:
     """What the summary leaves out. The labels are unique."""
-    return [(label, one_line(text)) for label, text in _terms(permit) if text] if permit.terms else []
+    rows = option_rows(permit)
+    if permit.terms:
+        rows += _terms(permit)
+    return [(label, one_line(text)) for label, text in rows if text]
+
+
+def _data(permit: Permit) -> Iterator[str]:
+    yield from permit.data
+    yield from (text for label, text in option_rows(permit) if label == "file")
 
 
 def _terms(permit: Permit) -> Iterator[Row]:
@@ -133,6 +142,11 @@ def _terms(permit: Permit) -> Iterator[Row]:
             yield "conditions", terms.conditions.replace("\n", " ")
         case Kind.RULE:
             yield from _rule_terms(permit)
+        case Kind.STUDY if permit.options:
+            if (study := options_of(permit).study) is not None:
+                yield "purpose", study.purpose
+                yield "analysts", ", ".join(study.analysts)
+                yield "answers automatically", ", ".join(study.kinds)
         case Kind.TASK:
             task = decode(tasks.Propose, permit.terms)
             yield "purpose", task.purpose

@@ -30,7 +30,7 @@ from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit, Stop
 from node.ledger.memory import MemoryState
-from node.operator import OperatorError, Outcome
+from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
 
 DELIVERY_WAIT_S: Final = 5.0
@@ -117,7 +117,13 @@ class Permits:
                 item = next((item for item in items if item.state == "active"), items[0])
                 return details_of(view.shown.journal, item, view.replaced)
 
-        return await run_in_thread(read)
+        details = await run_in_thread(read)
+        if details["kind"] == "study" and "options" in details["terms"]:
+            # They are encrypted, and the daemon has the keys.
+            with suppress(OperatorError):
+                options = await self._session.client.query(topics.STUDY_OPTIONS, study=details["id"])
+                details["terms"] |= {label: one_line(text) for label, text in options.items()}
+        return details
 
     async def stop(self, permit: str, *, why: str = "") -> Outcome:
         """End a permit at once, or reject an unconfirmed one. It takes one person, whatever the ledger shows.

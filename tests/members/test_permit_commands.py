@@ -14,7 +14,7 @@ from node.app.admin.doctor.permits import probe_journal
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.reporting import ConsentReport
 from node.app.folder.permits.store import journal_of
-from node.app.folder.settings import Folder, Settings, write_settings
+from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.types import OrgId
@@ -188,7 +188,8 @@ async def test_the_status_reports_a_malformed_ledger(tmp_path):
 
 async def test_a_confirmation_needs_two_people_and_a_stop_voids_the_first(tmp_path):
     async with study_cluster(2, analyst=False, settings=TWO) as net, client(net.cluster[M1]) as member:
-        write_settings(net.cluster[M1].folder.root, Settings(org=M1, listen=net.cluster[M1].listen, **TWO))
+        with net.cluster[M1].folder.settings.open("a") as settings:
+            settings.write("[approvals]\npeople = 2\n")
         id_ = (await only(member, "member"))["id"]
         await by(ANA, member.permits.stop(id_))
 
@@ -216,7 +217,8 @@ async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
         study = (await net.start(amends=await net.start(), quota=50)).hex()
         job = await proposed(m1)
         await net.cluster.kill(M2)
-        assert (await member.permits.show(study))["quota"] == 50
+        shown = await member.permits.show(study)
+        assert (shown["quota"], shown["data"], shown["terms"]["options"]) == (50, ["rows.csv"], "none")
         with pytest.raises(InvalidArgument, match="lepton study approve"):
             await member.permits.confirm(study)
 

@@ -13,7 +13,7 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.exits import Exits, declared_exits
 from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.gate import ConsentGate
-from node.app.daemon.consent.reporting import ConsentReport
+from node.app.daemon.consent.reporting import ConsentReport, read_study_options
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
@@ -217,6 +217,7 @@ class MemberNode(LedgerNode):
             self._sign_off,
             lambda *call: self._decisions.submit_approved(*call),
             self._report.with_stop,
+            partial(read_study_options, self.journal, self._keys),
         )
 
     def _assemble_backend(

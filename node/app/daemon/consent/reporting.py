@@ -9,13 +9,16 @@ from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
 from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.sharing import read_sharing
+from node.app.folder.permits.approvals import option_rows
 from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.overview import UNREADABLE, claims_of, is_stopped_job, label_of, undecided
+from node.app.folder.permits.overview import UNREADABLE, claims_of, is_stopped_job, label_of, undecided, withdrawal_stop
 from node.app.folder.permits.shown import Shown, id_in
+from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
+from node.edge.storage import FileSealer, MemberKeys
 from node.engine.capability import Capability
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
@@ -70,7 +73,7 @@ class ConsentReport(Capability):
         """A study needs all its owners, so one's stop ends it."""
         if self._org not in (study["proposer"], *study["owners"]) or study["state"] in ("withdrawn", "refused"):
             return study
-        stop = self._journal().stop(Name.of(Kind.STUDY, study["id"]))
+        stop = withdrawal_stop(self._journal(), Name.of(Kind.STUDY, study["id"]))
         if stop is None:
             return study
         reason = f"{self._org} withdrew: {stop.reason}"
@@ -140,6 +143,12 @@ class ConsentReport(Capability):
             return self._gate.journal.read()
         except OSError:
             return Journal()
+
+
+def read_study_options(journal: JournalFile, keys: MemberKeys, state: StateReader, study: str) -> dict[str, str]:
+    """The decrypted options of a study's permit. They may quote the data, so only `permits.show` asks for them."""
+    permit = journal.read().last(Name.of(Kind.STUDY, study))
+    return {} if permit is None else dict(option_rows(permit, FileSealer(*keys.data)))
 
 
 def _summary(claim: Permit) -> dict[str, str]:

@@ -48,12 +48,14 @@ class StudyCalls:
     submit: Callable[[bytes, str, str, bytes], Awaitable[Outcome]]
     """`DecisionGate.submit_approved`."""
     with_stop: Callable[[StudySummary], StudySummary]
+    read_options: Callable[[StateReader, str], dict[str, str]]
 
     def topics(self) -> Mapping[str, Query]:
         """The topics whose documents depend on this member."""
         return {
             **topics.STUDIES.bind(self._read_studies),
             **topics.STUDY.bind(self._read_study),
+            **topics.STUDY_OPTIONS.bind(self.read_options),
             **topics.QUERY.bind(self._read_query),
         }
 

@@ -4,10 +4,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from node.app.folder.permits.approvals import REFOUNDED
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.unconfirmed import unconfirmed
 from node.base.types import OrgId
-from node.core.permits import Journal, Kind, Name, Permit, Refusal, gate
+from node.core.permits import Journal, Kind, Name, Permit, Refusal, Stop, gate
 from node.core.permits.journal import FINISHED
 from node.ledger.contracts.training import JobState, JobView
 from node.ledger.system import HEAD_KEY
@@ -69,6 +70,12 @@ def state_of(journal: Journal, permit: Permit, now_ms: int) -> State:
     return "active"
 
 
+def withdrawal_stop(journal: Journal, name: Name) -> Stop | None:
+    """The stop of a job or study, unless a refounding has ended it for everyone."""
+    stop = journal.stop(name)
+    return None if stop is None or stop.reason == REFOUNDED else stop
+
+
 def is_stopped_job(journal: Journal, job: JobView) -> bool:
     """Whether this member has stopped a job, although the job's state on the ledger doesn't say so."""
     if job.state not in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING, JobState.DONE):
@@ -76,7 +83,7 @@ def is_stopped_job(journal: Journal, job: JobView) -> bool:
     name = Name.of(Kind.JOB, job.id)
     permit = journal.last(name)
     has_ended = permit is not None and permit.expires_ms == FINISHED
-    return journal.stop(name) is not None or (has_ended and job.state is not JobState.DONE)
+    return withdrawal_stop(journal, name) is not None or (has_ended and job.state is not JobState.DONE)
 
 
 def label_of(name: Name) -> str:
