@@ -7,6 +7,7 @@ from node.core.permits import Kind, Name, Stop
 from node.ledger.contracts.training import JobState
 from node.operator import OperatorRefusal
 from tests.members.test_approved_terms import propose_job
+from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.tools.approvals import lose_approval
 from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
@@ -39,6 +40,7 @@ async def test_a_running_job_trains_after_its_lost_approval_is_repeated():
     async with study_cluster(2, analyst=False) as net, client(net.cluster["m1"]) as owner:
         job, m1 = await propose_job(net, 1, minimum=2), net.cluster["m1"]
         await owner.jobs.approve(job.hex(), "rows.csv")
+        assert (await owner.permits.show(job.hex()))["terms"] == {"file": "rows.csv", "options": "none"}
         lose_approval(m1.folder, job)
         await net.cluster["m2"].up.backend.approve(job, "rows.csv", "", b"")
         await net.cluster.until(lambda: m1.up.training.status()["trouble"], WAIT_S)
@@ -48,3 +50,19 @@ async def test_a_running_job_trains_after_its_lost_approval_is_repeated():
 
         await net.cluster.until(lambda: not net.job(job).active, WAIT_S)
         assert net.job(job).state is JobState.DONE, net.job(job).reason
+
+
+async def test_a_repeated_approval_needs_both_approvers():
+    async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as owner:
+        study = (await net.propose()).hex()
+        await by(ANA, owner.studies.approve(study, "rows.csv"))
+        await by(BEN, owner.approvals.confirm(study))
+        lose_approval(net.cluster["m1"].folder, net.id)
+
+        await by(ANA, owner.studies.approve(study, "rows.csv"))
+        assert (await owner.permits.show(study))["state"] == "unconfirmed"
+        await by(BEN, owner.approvals.confirm(study))
+
+        permit = await owner.permits.show(study)
+        assert (permit["state"], permit["person"], permit["terms"]["file"]) == ("active", BEN.name, "rows.csv")
+        assert await owner.approvals.list() == []

@@ -242,7 +242,8 @@ class StudyApprovals:
     def _earlier(self, study: StudyView) -> list[Earlier]:
         """The readable permits from which an approval starts, newest first. A repeated one has its own. Blocking."""
         shown = self._shown()
-        if study.approval_of(self._org) is not None and (own := self._permit_of(shown.journal, study)):
+        is_repeated = study.approval_of(self._org) is not None or bool(shown.journal.releases(name_of(study)))
+        if is_repeated and (own := self._permit_of(shown.journal, study)):
             return [replace(own, is_stopped=False)]
         permits = [self._permit_of(shown.journal, version) for version in permitted_versions(shown, study)]
         return [permit for permit in permits if permit is not None]
