@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import time
 from contextlib import asynccontextmanager
 
 import pytest
@@ -20,7 +21,7 @@ from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.types import OrgId
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Permit, Stop
-from node.ledger.contracts import access, privacy, rules
+from node.ledger.contracts import access, agreements, privacy, replicas, rules
 from node.ledger.contracts.access import Operation
 from node.ledger.overlay import Overlay
 from node.operator import AWAITS_SECOND
@@ -30,7 +31,7 @@ from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
 from tests.members.test_web_access import proposed, signed_in
 from tests.members.test_web_studies import confirmed
-from tests.tools.sharing import add_rows, client, grant, say
+from tests.tools.sharing import add_rows, client, fetched, grant, say
 from tests.tools.study_cluster import study_cluster
 
 M1, M2 = OrgId("m1"), OrgId("m2")
@@ -265,3 +266,47 @@ def test_the_doctor_finds_a_damaged_or_lost_journal(tmp_path):
     assert "is damaged" in probe_journal(folder)
     folder.permits.unlink()
     assert "is missing" in probe_journal(folder)
+
+
+async def test_after_losing_the_journal_a_grant_is_confirmed_with_its_agreement(tmp_path):
+    questions = []
+    async with Cluster(4, network="memory") as cluster:
+        await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
+        expires_ms = time.time_ns() // 1_000_000 + 86_400_000
+        terms = agreements.Terms("Trial", (M1, M2), (DATA,), ("research",), (Operation.DOWNLOAD,), expires_ms, "Cite.")
+        agreement = await say(cluster, M1, "agreements", "draft", terms)
+        await say(cluster, M2, "agreements", "sign", agreements.Sign(agreement))
+        id_ = await say(
+            cluster, M2, "access", "request", access.Ask(DATA, "research", Operation.DOWNLOAD, agreement, "")
+        )
+        await say(cluster, M1, "access", "grant", access.Grant(id_))
+        await cluster.kill(M1)
+        cluster[M1].folder.permits.unlink()
+        cluster[M1].folder.votes.unlink()
+        owner = await cluster.restart(M1)
+        await cluster.until(lambda: owner.up.backend.status()["paused_because"] is None)
+
+        async with client(owner, confirm=questions.append) as member:
+            assert [claim["kind"] for claim in (await member.status())["unconfirmed"]] == ["agreement", "grant"]
+            assert (await member.data.list())[0]["grants"][0]["state"] == "unconfirmed"
+            await member.permits.confirm(id_.hex())
+
+            assert "also confirms (conditions): Cite." in questions[0].notes
+            assert (await fetched(cluster[M2], DATA))["state"] == "here"
+            await member.permits.stop(agreement.hex())
+            assert await member.permits.list() == []
+
+
+async def test_keys_replicas_and_programs_can_be_stopped(tmp_path):
+    (program := tmp_path / "model.py").write_text("def build_model(): ...\n")
+    async with granted(tmp_path) as (_, member, _):
+        await member.privacy.set_budget("rows", epsilon=8)
+        await member.privacy.release_key("rows", M2)
+        await member.submit("replicas", "replicate", replicas.Replicate(DATA, 1, M2))
+        await member.programs.allow(program)
+
+        for kind in ("key", "replica", "program"):
+            await member.permits.stop((await only(member, kind))["id"])
+
+        assert [permit["kind"] for permit in await member.permits.list()] == ["grant", "budget"]
+        assert member.programs.allowed() == []
