@@ -13,7 +13,7 @@ def probe_journal(folder: Folder) -> str | None:
     try:
         if folder.permits.exists() and folder.permits.stat().st_size:
             # A new reader verifies the checksums of all entries.
-            JournalFile(folder).read()
+            JournalFile(Folder(folder.root.absolute())).read()
         elif folder.format.exists() and folder.format.read_bytes() == FOLDER_TAG:
             return f"{folder.permits} is missing or empty, so this member has lost its permits, stops and spending"
     except OSError as error:
