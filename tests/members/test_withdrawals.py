@@ -22,7 +22,7 @@ from node.cli.main import lepton
 from node.cli.status import _status_rows
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
-from node.ledger.contracts.access import Operation
+from node.ledger.contracts.access import Operation, Revoke
 from node.ledger.contracts.contract import view
 from node.operator import DaemonUnreachable
 from node.testing.cluster import Cluster
@@ -366,13 +366,17 @@ async def test_a_stopped_member_stores_a_stop_unless_the_job_needs_one_more_sum(
         assert (result.exit_code == 0, len(WithdrawalFiles(folder).names())) == (is_stored, is_stored)
 
 
-async def test_lists_say_that_they_lack_a_pending_withdrawal():
+async def test_lists_show_a_pending_withdrawal(tmp_path):
     async with study_cluster(2, analyst=False) as bench, client(bench.cluster[M2]):
-        study, folder = await bench.start(), bench.cluster[M2].folder
+        study, owner = await bench.start(), bench.cluster[M2]
+        await add_rows(bench.cluster, DATA, "a,b\n1,2\n", tmp_path)
+        request = await grant(bench.cluster, DATA, M1, Operation.DOWNLOAD)
         await bench.cluster.kill(M1)
-        WithdrawalFiles(folder).add(Withdrawal("studies", "withdraw", encode(studies.Withdraw(study, ""))))
+        await owner.up.backend.submit("studies", "withdraw", encode(studies.Withdraw(study, "")), None)
+        await owner.up.backend.submit("access", "revoke", encode(Revoke(request, "")), None)
 
-        for noun in ("study", "job", "data"):
-            listed = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(folder.root), noun, "list"])
+        for words, shown in (("study list", "withdrawn"), ("data list", "revoked"), ("data requests", "revoked")):
+            arguments = ["--dir", str(owner.folder.root), *words.split()]
+            listed = await asyncio.to_thread(CliRunner().invoke, lepton, arguments)
 
-            assert "withdrawals that are pending" in listed.output
+            assert shown in listed.stdout, words
