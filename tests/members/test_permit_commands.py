@@ -140,6 +140,8 @@ async def test_the_commands_need_neither_the_daemon_nor_a_readable_ledger(tmp_pa
             await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
             id_ = (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
         await cluster.kill(M1)
+        # Its log would mix with the output of the commands.
+        await cluster.kill(M2)
         cluster[M1].folder.ledger.write_bytes(b"damaged" * 1000)
         forged = Permit(Name.of(Kind.BUDGET, DATA), "[red]\x1b[2J\nx", data=(DATA,), options=b"nan", limit=2**63 - 1)
         journal_of(cluster[M1].folder).append(forged)
