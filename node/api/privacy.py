@@ -206,7 +206,7 @@ def _warnings(prior: PriorUse) -> Iterator[str]:
 
 def _in_epsilon(budget: LedgerBudget) -> PrivacyBudget:
     delta = budget["delta"]
-    return {
+    shown: PrivacyBudget = {
         "data": budget["data"],
         "epsilon": epsilon_of(budget["limit"], delta),
         "delta": delta,
@@ -220,3 +220,7 @@ def _in_epsilon(budget: LedgerBudget) -> PrivacyBudget:
         "key_holders": budget["key_holders"],
         "key_recipients": budget["key_recipients"],
     }
+    if "own_limit" in budget:
+        shown["own_limit"] = budget["own_limit"]
+        shown["own_spent"] = budget["own_spent"]
+    return shown

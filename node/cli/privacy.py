@@ -8,6 +8,7 @@ from node.cli.basics import CommandError, Json, Yes, print_json, print_table, pr
 from node.cli.common import call_member, publish
 from node.common.budgets import further_jobs
 from node.learning.spec.privacy import describe_unit
+from node.ml.accounting import epsilon_of
 from node.operator.privacy_shapes import JobUse, PrivacyBudget
 
 commands = typer.Typer(
@@ -135,6 +136,10 @@ def _print_budget(entry: PrivacyBudget) -> None:
     data, remaining = entry["data"], 1 - entry["spent"] / entry["limit"]
     print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}{_per(entry['unit'])}")
     print_text(f"Spent ε = {entry['spent_epsilon']:g}. {remaining:.0%} remains: {further_jobs(entry['next_epsilon'])}.")
+    if "own_limit" in entry:
+        limit = epsilon_of(entry["own_limit"], entry["delta"])
+        spent = epsilon_of(entry["own_spent"], entry["delta"])
+        print_text(f"By this member's own journal, which also applies: budget ε = {limit:g}, released ε = {spent:g}.")
     rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
     rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]
     if rows:

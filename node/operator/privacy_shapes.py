@@ -1,6 +1,6 @@
 """The types of the JSON documents about privacy budgets. A *cost* is a Gaussian DP μ² in millionths."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class JobUse(TypedDict):
@@ -45,6 +45,9 @@ class _Budget(PriorUse):
     limit: int
     key_recipients: list[str]
     """The members to which the owner releases keys despite the budget."""
+    own_limit: NotRequired[int]
+    own_spent: NotRequired[int]
+    """The limit and total in the owner's journal. Only the owner gets them, and only if either is not the ledger's."""
 
 
 class LedgerBudget(_Budget):

@@ -101,7 +101,7 @@ def committed(number, *orgs):
 def job_secrets(site, id_):
     """The names of the job's keys, updates and shares, by member."""
     names = {org: [path.name for path in Folder(site.folder(org)).inputs.glob(f"{id_.hex()}*")] for org in ORGS}
-    return {org: found for org, found in names.items() if set(found) - {f"{id_.hex()}.pin"}}
+    return {org: found for org, found in names.items() if found}
 
 
 async def test_a_secure_private_job_survives_a_daemon_that_is_killed_in_mid_round(site, tools):

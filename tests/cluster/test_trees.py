@@ -64,5 +64,5 @@ async def test_a_daemon_that_is_killed_in_mid_round_does_not_change_the_trees(si
     assert open_model(model)[1] == trained_locally(model, files)
     inputs = [Folder(site.folder(org)).inputs for org in ORGS]
     tools.wait_for(
-        lambda: {path.suffix for folder in inputs for path in folder.iterdir()} <= {".pin"}, "the states to be deleted"
+        lambda: {path.suffix for folder in inputs for path in folder.iterdir()} == set(), "the states to be deleted"
     )

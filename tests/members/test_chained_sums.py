@@ -79,7 +79,7 @@ async def test_a_job_needs_few_blocks_and_reports_its_sums(tmp_path):
         assert f"{worker.calls} exact sums" in page
         members = network.cluster.running
         await network.cluster.until(
-            lambda: {path.suffix for member in members for path in member.folder.inputs.iterdir()} == {".pin"}
+            lambda: {path.suffix for member in members for path in member.folder.inputs.iterdir()} == set()
         )
 
 

@@ -98,8 +98,8 @@ class Studies:
         return await anext(self.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
 
     def sealed(self, org):
-        """The names of a member's encrypted inputs, states and keys. Pins are digests of public terms, and stay."""
-        return sorted(path.name for path in self.cluster[org].folder.inputs.iterdir() if path.suffix != ".pin")
+        """The names of a member's encrypted inputs, states and keys."""
+        return sorted(path.name for path in self.cluster[org].folder.inputs.iterdir())
 
     async def submit(self, org, contract, method, payload):
         """Returns the transaction's id, once every running member has its block."""

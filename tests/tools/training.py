@@ -42,6 +42,7 @@ from node.ledger.contracts.training import (
     JobView,
     Phase,
     TrainingRound,
+    changed_jobs,
     job,
     training_round,
 )
@@ -51,6 +52,7 @@ from node.ledger.protocol import LATEST
 from node.ml.metrics import Evaluation
 from node.ml.ports import Contributed, Learner, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.testing.contract_bench import ContractBench
+from tests.tools.job_consent import MemoryJournal, guarded, job_gate, permit_jobs
 from tests.tools.proposals import PLAIN, proposal
 from tests.tools.virtual_time import VirtualLoop
 
@@ -303,6 +305,7 @@ class WorldMember:
         self.egress = EgressPolicy()
         """Used from the member's next start on."""
         self.log: list[str] = []
+        self.journal = MemoryJournal()
 
     def start(self) -> None:
         """Start, or start again on the same folder."""
@@ -311,6 +314,7 @@ class WorldMember:
         assert isinstance(clock, VirtualLoop), "mark the test with `virtual_time`"
         transport = _Transport(self._world, self.org)
         self.server = Server(self.org, transport, self._data_key_of)
+        gate = job_gate(self.org, self.journal, self.state, clock, self.egress)
         self.engine = TrainingEngine(
             org=self.org,
             state=self.state,
@@ -321,6 +325,7 @@ class WorldMember:
             sealer=FileSealer(self.key.private_bytes_raw()),
             submit=self._submit,
             rows=self.rows,
+            releases=gate,
             fetcher=Fetcher(self.org, transport, clock, lambda: (self.key.private_bytes_raw(),), self._blame),
             on_work_done=self.server.changed,
             members=self._world.node_keys,
@@ -332,7 +337,7 @@ class WorldMember:
             egress=self.egress,
             algorithms=ALGORITHMS | {FEDAVG: self.learner.fedavg},
         )
-        self.server.register([self._observed(served) for served in self.engine.served()])
+        self.server.register([self._observed(served) for served in guarded(gate, self.engine.served())])
         self.alive = True
         self.task = asyncio.create_task(self.engine.run())
         self.follow()
@@ -520,6 +525,7 @@ class TrainingWorld:
         keys = sorted(key for key in before.keys() | self._told.keys() if before.get(key) != self._told.get(key))
         self.blocks.append(Writes(tuple((key, self._told.get(key)) for key in keys), ()))
         for member in self.members.values():
+            permit_jobs(member.org, member.journal, self.bench.state, changed_jobs(self.blocks[-1]))
             member.follow()
         self._changed.set()
 

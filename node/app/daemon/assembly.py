@@ -14,6 +14,8 @@ from node.app.daemon.consent.exits import Exits, declared_exits
 from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.gate import ConsentGate
 from node.app.daemon.consent.reporting import ConsentReport, read_study_options
+from node.app.daemon.consent.job_exits import JobExits
+from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
@@ -117,8 +119,16 @@ class MemberNode(LedgerNode):
         key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
         rows = ApprovedRows(self.gate, self._folder, self._pending, self._vault, self.auditor.on_job)
+        egress = EgressPolicy(**self._settings.egress.model_dump())
+        self._job_gate = JobGate(self.gate, self.store.state, egress)
         self._gate = ConsentGate(
-            self.org, self._pending, rows, Programs(self._folder), self._task_exits, self._follower.is_catching_up
+            self.org,
+            self._pending,
+            rows,
+            Programs(self._folder),
+            self._task_exits,
+            self._job_gate,
+            self._follower.is_catching_up,
         )
         learner = learner_of(
             self._folder,
@@ -130,7 +140,7 @@ class MemberNode(LedgerNode):
             lambda id_: self._terms_of(id_).rounds,
             rows.read_as,
         )
-        sealer, egress = FileSealer(*self._keys.data), EgressPolicy(**self._settings.egress.model_dump())
+        sealer = FileSealer(*self._keys.data)
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
         records, memory_mb = StudyRecords(self._folder, sealer), self._settings.learning.memory_mb
@@ -147,6 +157,7 @@ class MemberNode(LedgerNode):
             entropy=entropy,
             submit=self.submitter.tell,
             rows=rows,
+            releases=self._job_gate,
             sealer=sealer,
             fetcher=self.fetcher,
             on_work_done=self.exchange.changed,
@@ -208,6 +219,7 @@ class MemberNode(LedgerNode):
                 self._pending,
                 self._clock,
                 data,
+                self._job_gate,
                 self.training.job_keys,
                 self.submitter.tell,
                 self._gate.why_paused,
@@ -246,14 +258,10 @@ class MemberNode(LedgerNode):
             self.tasks,
             self.monitor,
         ]
-        exits = Exits(declared_exits(self._data_exits, self._task_exits), self._gate.why_paused)
+        job_exits = JobExits(self._job_gate, self._gate.job_stop)
+        self.exits = Exits(declared_exits(self._data_exits, self._task_exits, job_exits), self._gate.why_paused)
         for capability in self.capabilities:
-            served = capability.served()
-            if capability is job_files:
-                served = self._gate.guard(served)
-            elif capability is not self.training:
-                served = exits.guard(served)
-            self.exchange.register(served)
+            self.exchange.register(self.exits.guard(capability.served()))
         status = StatusReader(
             self.org,
             self._genesis.body.name,

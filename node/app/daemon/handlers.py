@@ -15,6 +15,7 @@ from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
+from node.app.daemon.queries.privacy import read_own_budgets
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
@@ -46,6 +47,7 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training import job as read_job
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.operator.topics import PRIVACY_BUDGETS
 from node.programs.sandbox import sandbox_failure
 
 FOLLOW_QUEUE_MAX = 4_096
@@ -81,7 +83,8 @@ class Backend:
         self._report = report
         self._approvals = approvals
         self.studies = studies
-        self._queries = {**QUERIES, **report.topics(), **studies.topics()}
+        budgets = PRIVACY_BUDGETS.bind(partial(read_own_budgets, journal_of(folder)))
+        self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics()}
         self._job_files = job_files
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)

@@ -40,6 +40,8 @@ class Refusal(enum.Enum):
     NO_PERMIT = "this member has no permit for it; its operator can check with: lepton permit list"
     STOPPED = "this member has withdrawn its consent"
     EXPIRED = "this member's permit for it has expired"
+    LEFT = "this member no longer takes part in this job"
+    EGRESS = "this member's egress policy does not allow this job"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
     OTHER_KEY = "this member has not confirmed a recipient's keys; its operator can check with: lepton permit list"

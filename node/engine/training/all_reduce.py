@@ -151,6 +151,7 @@ class AllReduce:
         own = await step.running.data.own()
         if own is None or own.root != root_of(step.record, owner):
             raise FileNotFoundError("this member's update is missing from its disk")
+        await self._services.releases.release_update(step.job, step.record.training_round, own.root)
         return [own.leaves(start, stop) for start, stop in layout.chunks(work.start, work.stop)]
 
 

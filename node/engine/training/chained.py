@@ -107,13 +107,13 @@ class ChainedSums:
 
     async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey], signer: Signer) -> chained.Chain[State]:
         job, record, services = step.job, step.record, self.services
-        await asyncio.to_thread(self.job_keys.pin, job)
+        await services.releases.begin(job, record.training_round)
         if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
             raise LeaveError(LOG_LOST, LOST_RULE)
         base, _ = await self.models.base(step, None)
         secrets = {}
         if job.aggregation.secure:
-            key = await asyncio.to_thread(self.job_keys.masking_key, job, services.org)
+            key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
             secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
         setup = chained.Setup(
             org=services.org,

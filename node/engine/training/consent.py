@@ -1,20 +1,11 @@
-"""Keeps a member that has taken its consent back from serving anything that is derived from its rows."""
+"""What the training engine asks before it uses this member's rows, or lets anything out that is derived from them."""
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any, Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
 
-from node.base.ports import StateReader
-from node.base.types import OrgId
-from node.engine.exchange import Served
-from node.engine.training.job_cache import cached_query
-from node.engine.training.requests import LeavesRequest, ModelRequest, StatisticsRequest
-from node.engine.training.starts import start_digest
-from node.ledger.contracts import training
-from node.ledger.contracts.training import JobState, JobView
-
-STOPPED: Final = "this member no longer takes part in this job"
+from node.base.types import Digest
+from node.ledger.contracts.training import JobView
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,20 +21,29 @@ class Stop:
 StopOf = Callable[[JobView], Stop | None]
 
 
-def guard(served: Iterable[Served[Any]], org: OrgId, state: StateReader, stop_of: StopOf) -> list[Served[Any]]:
-    """Make the handlers refuse the jobs that this member has stopped or left. Sums and models contain its updates."""
-    read_job = cached_query(state, training.job)
+class Releases(Protocol):
+    """The gate. A release is on disk when its call returns. Methods raise `LeaveError` to refuse, and `OSError`."""
 
-    def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
-        if (why := handler.why_not(peer, request)) is not None or (job := read_job(request.job)) is None:
-            return why
-        if isinstance(request, ModelRequest) and request.model == start_digest(job):
-            # It predates the job, and the others need it from a proposer that has left.
-            stop = stop_of(job)
-            is_withheld = job.state in (JobState.WITHDRAWN, JobState.REFUSED) or (stop and not stop.is_reported)
-            return STOPPED if is_withheld else None
-        # The last round of a job that failed or was stopped stays open on the ledger.
-        is_over = not job.active and isinstance(request, LeavesRequest | StatisticsRequest)
-        return STOPPED if is_over or job.is_left_out(org) or stop_of(job) is not None else None
+    def require(self, job: JobView) -> None:
+        """Check that the permit and the egress policy still allow inputs."""
+        ...
 
-    return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
+    async def begin(self, job: JobView, training_round: int) -> None:
+        """Like `require`, before a round reads any rows. The first call pins the job's terms, and pays for a query."""
+        ...
+
+    def sent_root(self, job: JobView, training_round: int) -> bytes | None:
+        """The root of the update that was released in a round, if any. No other can be."""
+        ...
+
+    async def release_statistics(self, job: JobView, blob: bytes) -> None:
+        """Before committing to the input of round 0."""
+        ...
+
+    async def release_commitment(self, job: JobView, training_round: int, root: Digest, figures: bytes) -> None:
+        """Before committing in a later round. `figures` is all that is published besides the root."""
+        ...
+
+    async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
+        """Before serving or summing any part of this member's committed update. It pays for a private round."""
+        ...

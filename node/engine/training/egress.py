@@ -1,36 +1,25 @@
 """The egress policy: an organisation's limits on its outgoing updates, regardless of the job.
 
-The daemon checks a job's terms at approval, before each round, and before it serves any of a round's data, so a policy
+A job's terms are checked at approval, and with the gate before each input and each chunk that is served. So a policy
 that was tightened after the approval still applies. The algorithm clips updates to `norm_max` between local
 training and the commitment, so a training program cannot bypass that.
 """
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any
+from collections.abc import Iterator
+from dataclasses import dataclass
 
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.query import Query
 from node.analytics.sums.computation import MASKING_SITES_MIN
-from node.base.ports import StateReader
-from node.base.types import OrgId
-from node.engine.exchange import Served
-from node.engine.training.job_cache import cached_query
-from node.engine.training.requests import ModelRequest
 from node.learning.spec.families import FEDAVG
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import has_open_columns
 from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.privacy import describe_unit
 from node.learning.trees.boosting import length_bound
-from node.ledger.contracts import training
-from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import JobState, JobView
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
 from node.ml.ports import LearnerError
-
-NOT_SERVED = "this member's egress policy does not allow this job"
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,20 +160,6 @@ class EgressPolicy:
         if (why := self.why_not(job)) is not None:
             raise LearnerError(why)
 
-    def guard(self, served: Iterable[Served[Any]], state: StateReader) -> list[Served[Any]]:
-        """Make the handlers refuse statistics, updates, shares, sums and models of jobs that violate the policy."""
-        jobs, read_job = view(state, training.CONTRACT), cached_query(state, training.job)
-
-        def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
-            job = read_job(request.job)
-            if job is not None and self.violations(job) and not _is_for_start(jobs, request):
-                return NOT_SERVED
-            return handler.why_not(peer, request)
-
-        if self == NO_LIMITS:
-            return list(served)
-        return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
-
 
 NO_LIMITS = EgressPolicy()
 
@@ -202,11 +177,3 @@ def _update_values(job: JobView) -> int:
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0
-
-
-def _is_for_start(jobs: View, request: object) -> bool:
-    """Whether the request can only be for the model that the proposer supplied, which no round has influenced."""
-    if not isinstance(request, ModelRequest):
-        return False
-    record = training.training_round(jobs, request.job, request.training_round)
-    return record is None or record.model != request.model

@@ -42,7 +42,7 @@ from node.engine.training.algorithms import ALGORITHMS, Registry
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.chained import ChainedSums
 from node.engine.training.cleanup import Cleanup
-from node.engine.training.consent import StopOf, guard
+from node.engine.training.consent import Releases, StopOf
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
 from node.engine.training.failures import Failures
@@ -66,14 +66,7 @@ from node.engine.training.starts import StartFiles
 from node.engine.training.step import Services
 from node.engine.training.trainer import Trainer
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import (
-    CONTRACT,
-    JobState,
-    JobView,
-    Late,
-    awaited,
-    job,
-)
+from node.ledger.contracts.training import CONTRACT, JobState, JobView, Late, awaited, job
 from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
@@ -99,6 +92,7 @@ class TrainingEngine(Capability):
         sealer: Sealer,
         submit: SubmitCall,
         rows: Rows,
+        releases: Releases,
         fetcher: Fetcher,
         on_work_done: Callable[[], None],
         members: Callable[[], Mapping[OrgId, PublicKey]],
@@ -139,11 +133,13 @@ class TrainingEngine(Capability):
         self._loader = Loader(learner.worked_s, self)
         self._egress = egress
         self._stop_of = stop_of
-        services = Services(org, state, learner, self._store, fetcher, clock, entropy, egress, log, algorithms, job_log)
+        services = Services(
+            org, state, learner, self._store, fetcher, clock, entropy, egress, releases, log, algorithms, job_log
+        )
         self._algorithm = services.algorithm
         self._models = Models(services, self._stay_out)
         self._starts = StartFiles(services, models, self._tasks, on_work_done)
-        self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm)
+        self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm, releases)
         self.sums_log = self._store.sums_log
         self.job_keys = JobKeyStore(inputs, sealer, entropy)
         self._secure = SecureAggregation(services, self.job_keys, self._running)
@@ -202,8 +198,7 @@ class TrainingEngine(Capability):
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, shares, sums and models."""
-        served = (*self._server.served(), *self._secure.served(), *self._chained.served())
-        return self._egress.guard(guard(served, self._org, self._state, self._stop_of), self._state)
+        return (*self._server.served(), *self._secure.served(), *self._chained.served())
 
     def awaited(self, job_view: JobView) -> tuple[OrgId, ...]:
         """The members that an active job waits for. The ledger doesn't know that between two checkpoints."""

@@ -26,6 +26,8 @@ class OwnInput:
     """Why a file that exists cannot be used, for the operator."""
     is_withheld: bool = False
     """Whether the reason is the egress policy."""
+    is_spent: bool = False
+    """Whether this member has sent another update for the round, whatever the ledger shows."""
 
 
 class RoundData:

@@ -24,6 +24,7 @@ from node.core.averaging import SaltedStatistics, statistics_digest
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_model, why_no_start
 from node.engine.training.algorithms.interface import Algorithm
+from node.engine.training.consent import Releases
 from node.engine.training.files import TrainingFiles
 from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import (
@@ -58,6 +59,7 @@ class Server:
         running: Mapping[tuple[Digest, int], RunningRound],
         start_path: Callable[[Digest], Path],
         algorithm: Callable[[JobView], Algorithm],
+        releases: Releases,
     ) -> None:
         """`start_path` returns where a job's start file is stored."""
         self._org = org
@@ -67,6 +69,7 @@ class Server:
         self._running = running
         self._start_path = start_path
         self._algorithm = algorithm
+        self._releases = releases
 
     def served(self) -> tuple[Served[Any], ...]:
         """The request types, each with its access check and handler."""
@@ -128,11 +131,15 @@ class Server:
             raise BulkRefused(f"leaf {request.have} is not between {request.start} and {request.stop}")
         running = self._running.get((request.job, request.training_round))
         own = await running.data.own() if running is not None else None
-        if own is None:
+        if own is None or (job_view := self._job(request.job)) is None:
             raise BulkRefused(f"the serving member has no stored model update for round {request.training_round}")
         if not self._is_committed(request.job, request.training_round, own.root):
             # A second update from the same data would reveal more than the job's privacy terms account for.
             raise BulkRefused("the serving member's stored update does not match its commitment")
+        try:
+            await self._releases.release_update(job_view, request.training_round, own.root)
+        except (LearnerError, OSError) as error:
+            raise BulkRefused("the serving member's journal does not allow it to send its update") from error
         for start, stop in own.layout.chunks(request.have, request.stop):
             yield own.chunk(start, stop)
 

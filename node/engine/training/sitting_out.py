@@ -7,6 +7,7 @@ committed, or its egress policy forbids a stored one, it contributes nothing unt
 
 import asyncio
 from collections.abc import Container
+from dataclasses import replace
 from typing import Final
 
 from node.base.types import Digest, OrgId
@@ -53,7 +54,10 @@ class InputChecker:
 
     async def check(self, step: Step, previous: RunningRound | None) -> None:
         """Record in the round's data what this member has stored for it."""
-        step.running.data.keep(await self._stored(step, previous))
+        own, number = await self._stored(step, previous), step.record.training_round
+        if number and self._services.releases.sent_root(step.job, number) not in (None, own.root):
+            own = replace(own, root=None, is_spent=True)
+        step.running.data.keep(own)
 
     async def recover_statistics(self, step: Step) -> None:
         """Fetch this member's own statistics from a peer that has them. Raises `LearnerError`."""
@@ -116,6 +120,8 @@ def input_status(org: OrgId, view: LedgerView, own: OwnInput | None) -> InputSta
         return InputStatus.UNCHECKED
     if own.is_withheld:
         return InputStatus.WITHHELD
+    if own.is_spent:
+        return InputStatus.LOST
     return InputStatus.USABLE if _committed_root(org, view) in (None, own.root) else InputStatus.LOST
 
 

@@ -10,6 +10,7 @@ from node.core.averaging import FetchLeaves, Work
 from node.engine.exchange import CorruptSources, Fetcher, File, Piece, Search, Watch
 from node.engine.training.algorithms import Registry, algorithm_of
 from node.engine.training.algorithms.interface import Algorithm
+from node.engine.training.consent import Releases
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import TrainingFiles
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
@@ -48,6 +49,7 @@ class Services:
     clock: Clock
     entropy: Entropy
     egress: EgressPolicy
+    releases: Releases
     log: Callable[[str], None]
     algorithms: Registry
     job_log: Callable[[Digest, str], None]

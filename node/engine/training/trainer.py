@@ -6,7 +6,7 @@ from typing import Final
 
 from node.base.types import ZERO_DIGEST
 from node.core.averaging import SaltedStatistics, TrainOutcome, inputs_of, statistics_digest
-from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, PERMISSION_RULE
+from node.core.averaging.round_plan import CORRUPT_RULE, PERMISSION_RULE
 from node.core.averaging.sum import Contribution, Layout, Packer
 from node.core.averaging.sum.leaves import SEED_BYTES
 from node.core.scheduling import retry_after_ms
@@ -44,16 +44,23 @@ class Trainer:
 
     async def train(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
         """Produce what this member commits to in the step's round. Raises `LearnerError`, `RuleError` and `OSError`."""
-        job, record, store = step.job, step.record, self._services.store
+        job, number, releases = step.job, step.record.training_round, self._services.releases
         # The permission may have ended even though the statistics or the update are already on disk.
         if (why := self._rows.why_not(job)) is not None:
             raise LearnerError(why)
-        self._services.egress.check_job(job)
-        await self._secure.require_terms(job)
-        if record.training_round == 0:
+        await releases.begin(job, number)
+        if number == 0:
             return await self._compute_statistics(step)
         if job.is_evaluating:
-            return await self._evaluate(step, previous)
+            outcome = await self._evaluate(step, previous)
+        else:
+            outcome = await self._update(step, previous)
+        figures = f"{outcome.peak_exponent} {outcome.clipped} {outcome.metric}"
+        await releases.release_commitment(job, number, outcome.root, figures.encode())
+        return outcome
+
+    async def _update(self, step: Step, previous: RunningRound | None) -> TrainOutcome:
+        job, record, store = step.job, step.record, self._services.store
         if job.chained:
             raise LeaveError("The ledger asks for a sum outside the log of chained sums.", CORRUPT_RULE)
         if job.aggregation.secure:
@@ -79,8 +86,7 @@ class Trainer:
         """The site for one more contribution. Raises `LeaveError` unless this member may still make one."""
         if (why := self._rows.why_not(step.job)) is not None:
             raise LeaveError(why, PERMISSION_RULE)
-        if (why := self._services.egress.why_not(step.job)) is not None:
-            raise LeaveError(why, EGRESS_RULE)
+        self._services.releases.require(step.job)
         return self._site(step)
 
     async def evaluate_result(self, step: Step) -> None:
@@ -105,6 +111,7 @@ class Trainer:
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
             await asyncio.to_thread(algorithm.check_statistics, statistics.blob)
+        await self._services.releases.release_statistics(step.job, statistics.blob)
         root = statistics_digest(statistics)
         step.running.data.keep(OwnInput(step.record.base, root))
         return TrainOutcome(root, EXPONENT_MIN, 0)

@@ -24,6 +24,8 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.edge.storage import FileSealer, make_private_folder
@@ -31,7 +33,7 @@ from node.edge.storage.identity import make_tls_secret
 from node.edge.telemetry import SystemClock, SystemEntropy
 from node.edge.transport import GrpcTransport, TlsKey
 from node.engine.exchange import Fetcher, Server
-from node.engine.training import TrainingEngine
+from node.engine.training import EgressPolicy, TrainingEngine
 from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (
@@ -52,6 +54,7 @@ from node.testing.contract_bench import ContractBench
 from tests.tools.bench.bare import BareButterfly, Vector
 from tests.tools.bench.crew import Message, Worker
 from tests.tools.bench.wire import identity
+from tests.tools.job_consent import guarded, job_gate, permit_jobs
 from tests.tools.proposals import proposal
 from tests.tools.training import FakeLearner, FileRows
 
@@ -217,6 +220,8 @@ class BenchMember:
             make_private_folder(self._folder / place)
         clock = SystemClock()
         self._server = Server(self._org, self._transport, self._members.data_key)
+        self._journal = journal_of(Folder(self._folder))
+        gate = job_gate(self._org, self._journal, self._bench.state, clock, EgressPolicy())
         engine = TrainingEngine(
             org=self._org,
             state=self._bench.state,
@@ -227,6 +232,7 @@ class BenchMember:
             sealer=FileSealer(self._data_key.private_bytes_raw()),
             submit=self._submit,
             rows=FileRows(self._folder / "data.csv"),
+            releases=gate,
             fetcher=Fetcher(
                 self._org,
                 self._transport,
@@ -242,7 +248,7 @@ class BenchMember:
             algorithms={FEDAVG: self._learner.fedavg},
             log=lambda text: print(text, file=sys.stderr, flush=True),
         )
-        self._server.register(engine.served())
+        self._server.register(guarded(gate, engine.served()))
         return engine
 
     async def _expect(self, word: str) -> Message:
@@ -290,6 +296,8 @@ class BenchMember:
         except Rejected:
             # Said a moment after others had settled it; the real ledger refuses it in the same way.
             return
+        if method.startswith("approve"):
+            permit_jobs(self._org, self._journal, self._bench.state, [self._job])
         self._tell_moments()
         self._engine.on_block(Height(1), None)
         self._server.changed()

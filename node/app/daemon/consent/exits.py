@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from node.app.daemon.consent.data_exits import DataExits
 from node.app.daemon.consent.gate import PAUSED
+from node.app.daemon.consent.job_exits import JobExits
 from node.app.daemon.consent.task_exits import TaskExits
 from node.base.types import OrgId
 from node.core.permits import Refusal
@@ -20,7 +21,7 @@ WITHOUT_ROWS: Final = frozenset({"ReachRequest", "SnapshotsRequest", "SnapshotHe
 """The requests whose responses owe nothing to this member's data."""
 
 
-def declared_exits(data: DataExits, tasks: TaskExits) -> dict[str, Exit]:
+def declared_exits(data: DataExits, tasks: TaskExits, jobs: JobExits) -> dict[str, Exit]:
     """All other requests, by their tags."""
     return {
         "KeyRequest": data.key,
@@ -31,6 +32,7 @@ def declared_exits(data: DataExits, tasks: TaskExits) -> dict[str, Exit]:
         "TaskInput": tasks.inputs,
         "TaskResult": tasks.results,
         "TaskResultFile": tasks.results,
+        **jobs.declared(),
     }
 
 

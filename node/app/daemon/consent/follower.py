@@ -11,6 +11,7 @@ from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_ru
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.reapprovals import completed_studies, settled_attempts
 from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.spending import missed_releases, missed_totals
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
@@ -42,12 +43,14 @@ class LedgerFollower(Capability):
         self._is_restored = is_stale()
         self._has_gap = True
         """Whether the ledger may have blocks that the journal has not followed."""
+        self._has_counted = False
+        """Spending is compared at every start, because nothing shows that the journal alone was lost or restored."""
         self._followed: object = None
 
     def is_catching_up(self) -> bool:
         """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
         self._is_restored |= self._is_stale()
-        if self._is_restored:
+        if self._is_restored or not self._has_counted:
             self._follow()
         return self._is_restored
 
@@ -79,6 +82,10 @@ class LedgerFollower(Capability):
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
             self._write(settled_attempts)
             self._write(partial(ended, settled_ms=settled_ms))
+        if self._is_restored or not self._has_counted:
+            self._write(missed_releases)
+            self._write(missed_totals)
+            self._has_counted = True
         self._has_gap = self._is_restored = False
         self._apply_rules()
 

@@ -1,20 +1,19 @@
 """Decides whether this member's consent to a job, query, task or transfer still holds."""
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any, Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
+from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.folder.approved_data import ApprovedRows
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import versions_read
 from node.base.types import Digest, OrgId, data_owner
-from node.engine.exchange import Served
 from node.engine.training.consent import Stop
 from node.learning.spec.job import JobSpec
 from node.ledger.apply import members_at_head
@@ -40,6 +39,7 @@ class ConsentGate:
     rows: ApprovedRows
     programs: Programs
     tasks: TaskExits
+    jobs: JobGate
     is_stale: Callable[[], bool]
     """Whether the ledger may lack withdrawals that this member made before it was restored."""
 
@@ -51,14 +51,6 @@ class ConsentGate:
         if self._is_leaving():
             return "this member is leaving the network"
         return RESTORED if self.is_stale() else None
-
-    def guard(self, served: Iterable[Served[Any]]) -> list[Served[Any]]:
-        """Make the handlers obey a pause and, if they read the pending state, the newest withdrawals."""
-
-        def why_not(handler: Served[Any], peer: OrgId, request: Any) -> str | None:
-            return PAUSED if self.why_paused() else handler.why_not(peer, request)
-
-        return [replace(handler, why_not=partial(why_not, handler)) for handler in served]
 
     def job_stop(self, job: JobView) -> Stop | None:
         """Why this member sends nothing for a job or query; None if it may."""
@@ -81,6 +73,9 @@ class ConsentGate:
                 "run lepton program allow, or leave the job with lepton job leave."
             )
             return Stop(why, is_reported=True)
+        if self.org in job.terms.participants and (refusal := self.jobs.why_not(job)) is not None:
+            # A withdrawal that is on its way tells the ledger itself.
+            return Stop(refusal.value, is_reported=not self.pending.stored)
         return None
 
     def why_not_task(self, id_: Digest, task: Task) -> str | None:

@@ -6,6 +6,7 @@ Every way to submit a transaction passes here. A transaction that others made in
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from node.app.daemon.consent.methods import why_not_signed
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.consents import may_consent, permits_of
 from node.app.folder.permits.shown import Shown
@@ -32,7 +33,7 @@ class Recorder:
     clock: Clock
 
     def record(self, bodies: Sequence[TransactionBody]) -> None:
-        """Raises `SubmissionRefused` if the journal cannot be written."""
+        """Raises `SubmissionRefused` if the journal forbids a call, or cannot be written."""
         try:
             self._record(bodies)
         except OSError as error:
@@ -57,6 +58,9 @@ class Recorder:
     def _record(self, bodies: Sequence[TransactionBody]) -> None:
         file = journal_of(self.folder)
         journal = file.read()
+        for body in bodies:
+            if refusal := why_not_signed(journal, self.pending.committed, body, self.clock.now().wall_ms):
+                raise SubmissionRefused("no-permit", f"nothing was sent: {refusal.value}")
         if not any(self._is_relevant(journal, body) for body in bodies):
             return
         # A call that the ledger would reject is a mistake, and permits nothing. It may depend on earlier ones.

@@ -7,9 +7,11 @@ from itertools import chain, islice
 
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
+from node.app.folder.permits.store import JournalFile
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
+from node.core.permits.journal import data_account
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
@@ -49,6 +51,17 @@ def read_budgets(state: StateReader, data: str = "", org: str = "") -> list[Ledg
         }
         for name, budget in budgets.items()
     ]
+
+
+def read_own_budgets(file: JournalFile, state: StateReader, data: str = "", org: str = "") -> list[LedgerBudget]:
+    """Like `read_budgets`, with the journal's limit and total where they differ."""
+    budgets, journal = read_budgets(state, data, org), file.read()
+    for budget in budgets:
+        own, spent = journal.budget(budget["data"]), journal.total(data_account(budget["data"]))
+        if own is not None and own.limit is not None and (own.limit, spent) != (budget["limit"], budget["spent"]):
+            budget["own_limit"] = own.limit
+            budget["own_spent"] = spent
+    return budgets
 
 
 def read_prior_use(state: StateReader, data: str) -> PriorUse:

@@ -11,6 +11,7 @@ import structlog
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
+from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.studies.checks import is_awaited, is_unlisted, needs_person, why_invalid
 from node.app.daemon.studies.data import StudyData
 from node.base.codec import encode
@@ -49,6 +50,7 @@ class QueryAgent(Capability):
         state: StateReader,
         clock: Clock,
         data: StudyData,
+        gate: JobGate,
         keys: JobKeyStore,
         submit: Callable[[str, str, bytes], Awaitable[None]],
         why_paused: Callable[[], str | None],
@@ -59,6 +61,7 @@ class QueryAgent(Capability):
         self._state = state
         self._clock = clock
         self._data = data
+        self.gate = gate
         self._keys = keys
         self._submit = submit
         self._why_paused = why_paused
@@ -109,7 +112,11 @@ class QueryAgent(Capability):
         except (AnalyticsError, OSError) as error:
             log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))
             return DATA_UNUSABLE
-        return None
+        return self._why_unpermitted(study, query)
+
+    def _why_unpermitted(self, study: StudyView, query: JobView) -> str | None:
+        refusal = self.gate.why_not_asked(study, query)
+        return None if refusal is None else refusal.value
 
     async def approval(self, query: JobView) -> tuple[str, bytes]:
         """The method and payload that approve a query. Raises `OSError`."""
@@ -127,7 +134,7 @@ class QueryAgent(Capability):
             await self._submit(training.CONTRACT, "end-query", encode(EndQuery(query.id)))
         elif is_awaited(query, self._org):
             if needs_person(study, query, self._org):
-                why = why_invalid(self._state, study, query, now_ms)
+                why = why_invalid(self._state, study, query, now_ms) or self._why_unpermitted(study, query)
             elif (why := await self.why_refused(study, query)) is None:
                 await self._submit(training.CONTRACT, *await self.approval(query))
                 # A private query is still refundable, so it must not yet cause any work on the rows.

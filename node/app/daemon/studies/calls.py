@@ -108,11 +108,12 @@ class StudyCalls:
         terms = (("asked by", job.proposer), ("query", asked))
         try:
             self.sign_off.require(Decision(kind="query", subject=job.id.hex(), title=title, terms=terms))
+            self.agent.gate.permit_query(job)
             method, payload = await self.agent.approval(job)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:
-            raise OperatorRefusal(f"cannot store this member's key for the query: {error}") from error
+            raise OperatorRefusal(f"cannot store this member's permit or key for the query: {error}") from error
         return await self.submit(job.id, training.CONTRACT, method, payload)
 
     async def result(self, query: bytes) -> QueryResult:

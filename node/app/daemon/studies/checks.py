@@ -18,17 +18,12 @@ from node.ml.ports import LearnerError
 
 def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: int) -> str | None:
     """Why nobody may approve the query; None if it is valid. The reason follows from the ledger alone."""
-    terms = study.terms
     try:
-        computation = computation_of(study, query)
-        require_bounded(computation, query.terms.recipe)
+        require_bounded(computation_of(study, query), query.terms.recipe)
         if isinstance(asked := decode_recipe(query.terms.recipe), Validate):
-            validated_job(state, asked, terms.owners)
+            validated_job(state, asked, study.terms.owners)
     except (AnalyticsError, LearnerError) as error:
         return str(error)
-    kind, orgs = asked.kind, terms.owners
-    expected = JobTerms(kind, terms.purpose, orgs, computation.rounds_max, len(orgs), query.terms.recipe, exponent=0)
-    privacy = () if study.privacy is None else (asked.cost, study.privacy.unit)
     version = version_for(query.protocol)
     conditions = [
         (
@@ -37,19 +32,28 @@ def why_invalid(state: StateReader, study: StudyView, query: JobView, now_ms: in
         ),
         (study.state is StudyState.ACTIVE, "The study is not active."),
         (not study.is_expired(now_ms), "The study has expired."),
-        (query.proposer in terms.analysts, f"{query.proposer} is not an analyst of the study."),
-        (study.asked <= terms.quota, "The study has used its quota."),
-        (
-            (query.privacy_cost or 0) == asked.cost,
-            f"It declares a privacy cost of {query.privacy_cost or 0}, but its recipe spends {asked.cost}.",
-        ),
-        (
-            query.terms == expected and query.options == exact_options(len(orgs), study.id, *privacy),
-            f"Its terms are not those of its query, which is named {kind} and has {computation.rounds_max} rounds.",
-        ),
+        (study.asked <= study.terms.quota, "The study has used its quota."),
         (twin_of(state, query.id) is None, "Its id begins like that of another job. Ask again."),
     ]
-    return next((reason for is_met, reason in conditions if not is_met), None)
+    return next((reason for is_met, reason in conditions if not is_met), None) or why_outside_study(study, query)
+
+
+def why_outside_study(study: StudyView, query: JobView) -> str | None:
+    """Why a query's analyst, name, owners, masks or cost don't follow from its study and recipe; None if they do."""
+    try:
+        computation, asked = computation_of(study, query), decode_recipe(query.terms.recipe)
+    except AnalyticsError as error:
+        return str(error)
+    if query.proposer not in study.terms.analysts:
+        return f"{query.proposer} is not an analyst of the study."
+    if (query.privacy_cost or 0) != asked.cost:
+        return f"It declares a privacy cost of {query.privacy_cost or 0}, but its recipe spends {asked.cost}."
+    orgs, rounds = study.terms.owners, computation.rounds_max
+    expected = JobTerms(asked.kind, study.terms.purpose, orgs, rounds, len(orgs), query.terms.recipe, exponent=0)
+    privacy = () if study.privacy is None else (asked.cost, study.privacy.unit)
+    if query.terms != expected or query.options != exact_options(len(orgs), study.id, *privacy):
+        return f"Its terms are not those of its query, which is named {asked.kind} and has {rounds} rounds."
+    return None
 
 
 def is_unlisted(study: StudyView, query: JobView) -> bool:

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from node.app.folder.permits.access_rules import GRANTS, counted
+from node.app.folder.permits.job_permits import proposal
 from node.app.folder.permits.shown import RuleOptions, Shown
 from node.app.folder.permits.stops import requested_budget, rule_stops
 from node.base.codec import decode, encode
@@ -29,6 +30,8 @@ def may_consent(journal: Journal, contract: str, method: str) -> bool:
     """Whether `permits_of` may have entries for such a call."""
     if (contract, method) == (sharing.NAME, "register"):
         return bool(journal.permits(Kind.RULE))
+    if contract == "training" and method.startswith("propose"):
+        return True
     return method in _CONSENTS.get(contract, ())
 
 
@@ -62,6 +65,9 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
             yield from _described_rules(after, f"{after.org}/{call.name}")
         case tasks.Propose():
             yield after.task(id_, call)
+        case _:
+            # Six methods propose a job, whose id is that of their transaction.
+            yield from proposal(after, id_)
 
 
 def _agreement(after: Shown, id_: Digest) -> Iterator[Entry]:

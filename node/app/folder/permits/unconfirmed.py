@@ -6,6 +6,7 @@ None of it has any effect until an approver confirms it.
 from collections.abc import Iterator
 
 from node.app.folder.permits.access_rules import GRANTS, counted, is_admitted, rule_in_force
+from node.app.folder.permits.job_permits import proposals
 from node.app.folder.permits.pins import is_accepted, pin_of, signed_cards
 from node.app.folder.permits.reapprovals import unconfirmed_approvals
 from node.app.folder.permits.shown import Shown
@@ -20,6 +21,7 @@ def unconfirmed(shown: Shown) -> list[Permit]:
     """The permits that would make the journal agree with the ledger."""
     granting = [rule for rule in shown.rules() if not grants_nothing(decode(rules.RuleSet, rule.terms))]
     claimed = [*shown.agreements(), *granting, *shown.grants(), *shown.keys(), *shown.replicas(), *shown.tasks()]
+    claimed += proposals(shown)
     missing = [permit for permit in claimed if _is_missing(shown, permit)]
     return [
         *_replaced_keys(shown),

@@ -14,6 +14,7 @@ from node.app.folder.permits.evidence import Evidence
 from node.app.folder.permits.pins import new_pins, signed_cards
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown, id_in
+from node.app.folder.permits.spending import imported_spending
 from node.app.folder.permits.stops import stops_of, tightened
 from node.app.folder.permits.task_slots import task_digest, task_slot
 from node.app.folder.settings import Folder, read_settings
@@ -92,5 +93,6 @@ _IMPORTERS: Final[tuple[Importer, ...]] = (
     _tasks,
     imported_approvals,
     imported_programs,
+    imported_spending,
     _withdrawals,
 )

@@ -43,23 +43,16 @@ class SecureAggregation:
         rounds = [running for running in self._running.values() if running.view and running.view.job.study is None]
         return [running.data.note for running in rounds if running.data.note is not None]
 
-    async def require_terms(self, job: JobView) -> None:
-        """Raise `LearnerError` if the terms of any job differ from those that this member has pinned."""
-        await asyncio.to_thread(self._keys.pin, job)
-
     async def require_key(self, job: JobView) -> None:
         """Raise `LearnerError` if this member has lost its key for the job."""
         await asyncio.to_thread(self._keys.private_key, job.id, job.key_of(self._services.org))
 
     def ended_jobs(self, changed: Iterable[JobView], *, is_all: bool) -> list[Digest]:
-        """The secure jobs among `changed` that have ended. With `is_all`, those that have a key or lack a pin."""
+        """The secure jobs among `changed` that have ended. With `is_all`, those that have a key."""
         if is_all:
-            keyed = self._keys.jobs()
-            # Releases up to 0.4.0 deleted keys without leaving a pin.
-            unpinned = [job for job in changed if job.id not in keyed and not self._keys.is_pinned(job.id)]
-            stored = (read_job(view(self._services.state, CONTRACT), id_) for id_ in keyed)
+            stored = (read_job(view(self._services.state, CONTRACT), id_) for id_ in self._keys.jobs())
             # A ledger that is catching up may not have the job yet.
-            changed = [*unpinned, *(job for job in stored if job is not None)]
+            changed = [job for job in stored if job is not None]
         return [
             job.id
             for job in changed
@@ -69,9 +62,8 @@ class SecureAggregation:
     async def forget(self, job: Digest) -> None:
         """Delete the key, and the stored updates and shares, of a job that has ended."""
         ended = read_job(view(self._services.state, CONTRACT), job)
-        had_key = ended is not None and any(entry.org == self._services.org for entry in ended.keys)
         try:
-            await asyncio.to_thread(self._keys.delete, job, had_key=had_key)
+            await asyncio.to_thread(self._keys.delete, job)
             if ended is not None and owns_files(self._services.org, ended):
                 await asyncio.to_thread(self._services.store.forget_inputs, job)
         except OSError as error:

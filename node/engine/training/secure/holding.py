@@ -39,7 +39,7 @@ class Holdings:
 
     def own_seeds(self, job: JobView, record: TrainingRound, seed: bytes) -> Seeds:
         """This member's seeds for the update with the secret `seed`. Blocking. Raises `LearnerError`, `OSError`."""
-        private_key = self._keys.masking_key(job, self._org)
+        private_key = self._keys.private_key(job.id, job.key_of(self._org))
         public_keys = {entry.org: entry.key for entry in job.keys}
         return derive_seeds(secure_round(job, record), self._org, seed, private_key, public_keys)
 

@@ -7,8 +7,9 @@ import pytest
 from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import OrgId
+from node.core.permits import Refusal
 from node.engine.exchange.requests import ask_for
-from node.engine.training.egress import NOT_SERVED, EgressPolicy
+from node.engine.training.egress import EgressPolicy
 from node.engine.training.requests import LeavesRequest, StatisticsRequest
 from node.engine.training.secure.pieces import SharesRequest
 from node.ledger.contracts.training import Aggregation, Phase
@@ -71,7 +72,7 @@ async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, num
         member.egress = policy
         member.start()
         for peer, request in requests_in(world, number, aggregation):
-            with pytest.raises(BulkRefused, match=NOT_SERVED):
+            with pytest.raises(BulkRefused, match=Refusal.EGRESS.value):
                 await anext(member.server.serve(peer, encode(ask_for(request))))
         await world.until_done()
 

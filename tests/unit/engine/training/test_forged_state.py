@@ -6,18 +6,20 @@ from dataclasses import replace
 
 import pytest
 
+from node.app.daemon.consent.job_gate import TERMS_CHANGED
+from node.app.folder.permits.job_slots import pin_slot
 from node.base.codec import decode, encode
 from node.base.crypto import exchange_public_key
 from node.base.ports import Writes
 from node.core.averaging import LedgerView
 from node.core.averaging.round_plan import RoundPlan
-from node.engine.training.secure.keys import TERMS_CHANGED
 from node.engine.training.sums_log import delete_sums_logs
 from node.ledger.contracts.training import TRAINING, JobState, Leave, Phase, TrainingRound
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.state_keys import job_key, named_terms_key, round_key
 from node.ledger.contracts.training.types import Job
 from node.ledger.memory import MemoryState
+from tests.tools.job_consent import MemoryJournal
 from tests.tools.secure_world import ROWS, assert_weighted_mean, in_phase, secure_world
 from tests.tools.training import TrainingWorld
 from tests.tools.tree_jobs import HEADER, InlineLearner, tree_rows
@@ -30,6 +32,10 @@ def replaced(world, old, new):
     state = world.bench.state.values
     assert any(old in value for value in state.values())
     return {key: value.replace(old, new) for key, value in state.items()}
+
+
+def pin(world):
+    return world.members["m0"].journal.read().release(pin_slot(world.id)).digest
 
 
 def other_key(world):
@@ -87,7 +93,8 @@ async def test_an_ended_job_cannot_be_revived_without_masks(tmp_path):
     async with secure_world(tmp_path, rounds=3) as world:
         await before_second_update(world)
         state = no_masks(world)
-        await world.finished()
+        for org in ("m3", "m2"):
+            world.take(org, "leave", encode(Leave(world.id, "")))
         await asyncio.sleep(10)
         assert world.members["m0"].engine.job_keys.jobs() == []
 
@@ -100,13 +107,12 @@ async def test_a_job_that_is_shown_as_an_ended_query_keeps_its_pin(tmp_path):
     async with secure_world(tmp_path, rounds=3) as world:
         await before_second_update(world)
         member, plain, state = world.members["m0"], no_masks(world), dict(world.bench.state.values)
-        (pin,) = tmp_path.glob("m0/inputs/*.pin")
-        content, key = pin.read_bytes(), f"training/{job_key(world.id)}".encode()
+        content, key = pin(world), f"training/{job_key(world.id)}".encode()
         state[key] = encode(replace(decode(Job, state[key]), state=JobState.FAILED))
         options = replace(world.job.options, study=b"s" * 32)
         state[f"training/{named_terms_key(world.id)}".encode()] = encode(NamedTerms(named_terms(options)))
         await adopt(world, state)
-        assert (member.engine.job_keys.jobs(), pin.read_bytes()) == ([], content)
+        assert (member.engine.job_keys.jobs(), pin(world)) == ([], content)
 
         await adopt(world, plain)
 
@@ -155,15 +161,15 @@ async def test_a_job_goes_on_without_a_pin_and_after_a_vote_and_a_departure(tmp_
     async with secure_world(tmp_path, rounds=4, protocol=3) as world:
         await before_second_update(world)
         await world.members["m0"].stop()
-        (pin,) = tmp_path.glob("m0/inputs/*.pin")
-        content = pin.read_bytes()
-        pin.unlink()
+        content, journal = pin(world), world.members["m0"].journal
+        world.members["m0"].journal = MemoryJournal()
+        world.members["m0"].journal.append(*journal.read().permits())
         world.upgrade()
         world.take("m3", "leave", encode(Leave(world.id, "")))
         world.members["m0"].start()
 
         await assert_weighted_mean(world)
-        assert (world.record(4).candidates, pin.read_bytes()) == (("m0", "m1", "m2"), content)
+        assert (world.record(4).candidates, pin(world)) == (("m0", "m1", "m2"), content)
 
 
 @pytest.mark.parametrize("forged", [other_key, other_participants, no_masks])

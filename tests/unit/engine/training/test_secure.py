@@ -40,7 +40,7 @@ async def test_the_model_is_the_weighted_mean_and_no_secrets_remain(tmp_path, co
         await asyncio.sleep(1)
 
         assert [world.record(number).candidates for number in (1, 2)] == [tuple(world.orgs)] * 2
-        assert {path.suffix for path in tmp_path.glob("*/inputs/*")} == {".pin"}
+        assert {path.suffix for path in tmp_path.glob("*/inputs/*")} == set()
 
 
 @pytest.mark.parametrize(

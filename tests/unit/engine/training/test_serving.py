@@ -12,8 +12,10 @@ from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
 from node.edge.storage.sealed import FileSealer
+from node.edge.telemetry import SystemClock
 from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
+from node.engine.training import EgressPolicy
 from node.engine.training.files import MODELS_KEPT, TrainingFiles, file_digest
 from node.engine.training.requests import (
     LeavesRequest,
@@ -27,6 +29,7 @@ from node.engine.training.serving import Server as TrainingServer
 from node.ledger.contracts.training import TRAINING, Approve, Commit, Have, JobTerms, LeafHash, Prepared, Reduced
 from node.testing.contract_bench import ContractBench
 from tests.tools.averaging import result_of, update_of
+from tests.tools.job_consent import MemoryJournal, job_gate, permit_jobs
 from tests.tools.proposals import proposal
 from tests.tools.training import FORGED_STATISTICS, TrainingWorld, VectorFedAvg
 
@@ -72,9 +75,12 @@ class Desk:
         self.preparation = RoundData(self.store, self.id, 0, LEAF, LeafHash.BLAKE3)
         running = {(self.id, 0): RunningRound(None, self.preparation), (self.id, 1): RunningRound(None, data)}
         self.server = Server(M0, NoTransport(), lambda org: None)
+        journal = MemoryJournal()
+        permit_jobs(M0, journal, self.bench.state, [self.id])
+        gate = job_gate(M0, journal, self.bench.state, SystemClock(), EgressPolicy())
         self.server.register(
             TrainingServer(
-                M0, self.bench.state, self.store, running, None, lambda job: VectorFedAvg(job, None)
+                M0, self.bench.state, self.store, running, None, lambda job: VectorFedAvg(job, None), gate
             ).served()
         )
 

@@ -48,7 +48,7 @@ async def failure(world):
 
 def stored_files(world):
     files = (path for member in world.members.values() for path in member.folder.rglob("*") if path.is_file())
-    return sorted({path.name for path in files if path.suffix != ".pin"} - {"data.csv"})
+    return sorted({path.name for path in files} - {"data.csv"})
 
 
 def assert_centralized(world, model, start=None):

@@ -1,0 +1,162 @@
+"""Asks the gate and the egress policy before each input to a job or query, and records it in the journal."""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final
+
+from node.app.daemon.studies.checks import why_outside_study
+from node.app.folder.permits.approvals import terms_of
+from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.job_permits import job_use, query_permit, why_not_job
+from node.app.folder.permits.job_slots import (
+    commitment_slot,
+    input_slot,
+    permit_name,
+    pin_of,
+    pin_slot,
+    round_cost,
+    sent_rounds,
+)
+from node.app.folder.permits.shown import Shown
+from node.base.ports import StateReader
+from node.base.types import Digest
+from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
+from node.core.permits import Journal, Kind, Name, Output, Refusal, Release, gate
+from node.engine.training.egress import EgressPolicy
+from node.engine.training.models import LeaveError
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import JobView
+
+COMMITMENTS_MAX: Final = 3
+"""For one round. An early commitment is replaced if the previous round closes with another model."""
+TERMS_CHANGED: Final = (
+    "This member sends nothing more for the job, because the ledger's participants, keys or terms for it differ from "
+    "those in its journal. A quorum may have forged the ledger's state. Leave the job, and compare your ledger with "
+    "those of members that you trust."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class JobGate:
+    """Implements the training engine's `Releases`. Call it on the event loop; it writes in threads."""
+
+    gate: Gate
+    state: StateReader
+    egress: EgressPolicy
+
+    def why_not(self, job: JobView) -> Refusal | None:
+        """Why the journal allows no further input to a started job. Raises `OSError`."""
+        return self._why_not(self.gate.journal.read(), job)
+
+    def why_not_asked(self, study: StudyView, query: JobView) -> Refusal | None:
+        """Why the study's permit doesn't cover a valid query, or cannot pay for it. Raises `OSError`."""
+        journal, now_ms = self.gate.journal.read(), self.gate.clock.now().wall_ms
+        readers = (query.proposer, *query.terms.participants)
+        use = self.gate.use(permit_name(query), terms_of(study), Output.INPUT, readers)
+        if refusal := why_not_job(journal, query, use, now_ms):
+            return refusal
+        cost = query.privacy_cost or 0
+        decision = gate.release(journal, use, pin_slot(query.id), pin_of(query), now_ms, cost=cost, queries=1)
+        return decision if isinstance(decision, Refusal) else None
+
+    def permit_query(self, query: JobView) -> None:
+        """Record a person's approval. It blocks, so that no refusal is overtaken by it. Raises `OSError`."""
+        self.gate.journal.update(lambda journal: [query_permit(Shown(self.gate.org, self.state, journal), query)])
+
+    def require(self, job: JobView) -> None:
+        if (why := self.egress.why_not(job)) is not None:
+            raise LeaveError(why, EGRESS_RULE)
+        _raise_for(self.why_not(job))
+
+    async def begin(self, job: JobView, training_round: int) -> None:
+        self.require(job)
+        # The round after the last one scores the final model.
+        if not 0 <= training_round <= job.terms.rounds + 1:
+            _raise_for(Refusal.OTHER_TERMS)
+        if job.study is None:
+            await self._release(job, pin_slot(job.id), pin_of(job))
+            return
+        self._require_covered(job, job.study)
+        await self._release(job, pin_slot(job.id), pin_of(job), cost=job.privacy_cost or 0, queries=1)
+
+    def sent_root(self, job: JobView, training_round: int) -> bytes | None:
+        sent = self.gate.journal.read().release(input_slot(job.id, training_round))
+        return None if sent is None else sent.digest
+
+    async def release_statistics(self, job: JobView, blob: bytes) -> None:
+        await self._release(job, input_slot(job.id, 0), self.gate.keyed(blob))
+
+    async def release_commitment(self, job: JobView, training_round: int, root: Digest, figures: bytes) -> None:
+        if job.exact:
+            # Its commitments have no figures, and are never replaced.
+            await self.release_update(job, training_round, root)
+            return
+        journal, digest = self.gate.journal.read(), self.gate.keyed(root + figures)
+        if training_round <= job.terms.rounds:
+            # The round would wait for an update that this member has committed to, but may not send.
+            self._decide(journal, job, input_slot(job.id, training_round), root, _update_cost(journal, job))
+        for attempt in range(COMMITMENTS_MAX):
+            slot = commitment_slot(job.id, training_round, attempt)
+            earlier = journal.release(slot)
+            if earlier is None or earlier.digest == digest:
+                break
+        await self._release(job, slot, digest)
+
+    async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
+        if not 1 <= training_round <= job.terms.rounds:
+            _raise_for(Refusal.OTHER_TERMS)
+        if self.sent_root(job, training_round) != root:
+            cost = _update_cost(self.gate.journal.read(), job)
+            await self._release(job, input_slot(job.id, training_round), root, cost=cost)
+
+    def _require_covered(self, query: JobView, id_: Digest) -> None:
+        """The ledger's claim that this member has approved a query counts for nothing."""
+        study = studies.study(view(self.state, studies.CONTRACT), id_)
+        if study is None:
+            raise LeaveError(TERMS_CHANGED, CORRUPT_RULE)
+        if (why := why_outside_study(study, query)) is not None:
+            raise LeaveError(why, PERMISSION_RULE)
+        _raise_for(self.why_not_asked(study, query))
+        if query.name not in study.terms.kinds:
+            _raise_for(self.gate.why_not(self.gate.use(Name.of(Kind.QUERY, query.id), terms_of(query), Output.FILE)))
+
+    async def _release(self, job: JobView, slot: str, digest: bytes, *, cost: int = 0, queries: int = 0) -> None:
+        def decide(journal: Journal) -> list[Release]:
+            return self._decide(journal, job, slot, digest, cost, queries)
+
+        if decide(self.gate.journal.read()):
+            await asyncio.to_thread(self.gate.journal.reconcile, decide)
+
+    def _decide(
+        self, journal: Journal, job: JobView, slot: str, digest: bytes, cost: int, queries: int = 0
+    ) -> list[Release]:
+        _raise_for(self._why_not(journal, job))
+        use, now_ms = job_use(journal, job, Output.INPUT), self.gate.clock.now().wall_ms
+        decision = gate.release(journal, use, slot, digest, now_ms, cost=cost, queries=queries)
+        if isinstance(decision, Refusal):
+            raise _error(decision)
+        return decision
+
+    def _why_not(self, journal: Journal, job: JobView) -> Refusal | None:
+        return why_not_job(journal, job, job_use(journal, job, Output.INPUT), self.gate.clock.now().wall_ms)
+
+
+def _update_cost(journal: Journal, job: JobView) -> int:
+    """A query has paid with its pin."""
+    if job.study is not None or job.privacy_cost is None:
+        return 0
+    return round_cost(job, sent_rounds(journal, job))
+
+
+def _raise_for(refusal: Refusal | None) -> None:
+    if refusal is not None:
+        raise _error(refusal)
+
+
+def _error(refusal: Refusal) -> LeaveError:
+    if refusal is Refusal.OTHER_TERMS:
+        return LeaveError(TERMS_CHANGED, CORRUPT_RULE)
+    rule = LOST_RULE if refusal is Refusal.SLOT_USED else PERMISSION_RULE
+    return LeaveError(f"No input was sent: {refusal.value}", rule)

@@ -1,0 +1,91 @@
+"""The permits for this member's own proposals and for unlisted queries, and what jobs and queries ask of the gate."""
+
+from collections.abc import Iterator
+
+from node.app.folder.permits.approvals import terms_of
+from node.app.folder.permits.job_slots import end_slot, permit_name, pin_of, pin_slot
+from node.app.folder.permits.shown import Shown
+from node.base.types import Digest
+from node.core.permits import Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobState, JobView
+
+
+def job_use(journal: Journal, job: JobView, output: Output, recipients: tuple[Recipient, ...] = ()) -> Use:
+    """A query is compared with its study's terms before each input. In between, its pin stands for that."""
+    name = permit_name(job)
+    if job.study is None:
+        return Use(name, terms_of(job), output, recipients)
+    permit = journal.last(name)
+    return Use(name, b"" if permit is None else permit.terms, output, recipients)
+
+
+def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusal | None:
+    """Like `gate.why_not`, and compares the job with what this member recorded before its first input."""
+    if job.study is not None and journal.stop(Name.of(Kind.QUERY, job.id)) is not None:
+        return Refusal.STOPPED
+    if refusal := gate.why_not(journal, use, now_ms):
+        return refusal
+    if use.output is Output.INPUT and journal.release(end_slot(job.id)) is not None:
+        return Refusal.EXPIRED
+    pin = journal.release(pin_slot(job.id))
+    if pin is None:
+        return None
+    if use.output is Output.RESULT and job.study is None:
+        # The permit has the terms, and a model doesn't depend on the keys.
+        is_same = pin.digest.startswith(job.id)
+    else:
+        is_same = pin.digest == pin_of(job)
+    return None if is_same and pin.permit == use.permit else Refusal.OTHER_TERMS
+
+
+def why_not_sent(
+    journal: Journal, job: JobView, output: Output, now_ms: int, recipients: tuple[Recipient, ...] = ()
+) -> Refusal | None:
+    """Why nothing that is stored for the job may leave. Only its pin shows that a query belongs to its study."""
+    if refusal := why_not_job(journal, job, job_use(journal, job, output, recipients), now_ms):
+        return refusal
+    if job.study is not None and journal.release(pin_slot(job.id)) is None:
+        return Refusal.NO_PERMIT
+    return None
+
+
+def query_permit(shown: Shown, query: JobView) -> Permit:
+    """A person's approval of one query."""
+    study = shown.journal.last(permit_name(query))
+    data = () if study is None else study.data
+    recipients = shown.journal.recipients({query.proposer, *query.terms.participants} - {shown.org})
+    name = Name.of(Kind.QUERY, query.id)
+    return Permit(name, query.name, terms_of(query), data, recipients, requires=(permit_name(query),))
+
+
+def approved_queries(shown: Shown) -> Iterator[Permit]:
+    """The open, unlisted queries that the ledger shows with this member's approval."""
+    for query in training.open_queries(view(shown.state, training.CONTRACT)):
+        study = None if query.study is None else studies.study(view(shown.state, studies.CONTRACT), query.study)
+        has_approved = any(approval.org == shown.org for approval in query.approvals)
+        if has_approved and study is not None and query.name not in study.terms.kinds:
+            yield query_permit(shown, query)
+
+
+def proposal(shown: Shown, id_: Digest) -> Iterator[Permit]:
+    """The permit for a job that this member has proposed, if it can have files or an initial model."""
+    job = training.job(view(shown.state, training.CONTRACT), id_)
+    if job is None or job.proposer != shown.org:
+        return
+    spec = JobSpec.lenient(job.terms.recipe)
+    if spec.claims_program or spec.claims_start:
+        recipients = shown.journal.recipients(set(job.terms.participants) - {shown.org})
+        yield Permit(Name.of(Kind.PROPOSAL, id_), f"files of {job.name}", terms_of(job), recipients=recipients)
+
+
+def proposals(shown: Shown, *, with_ended: bool = False) -> Iterator[Permit]:
+    """Those for its open jobs. The participants of an ended job may still need its program to use the model."""
+    states = set(JobState) - {JobState.REFUSED, JobState.WITHDRAWN}
+    if not with_ended:
+        states -= {JobState.DONE, JobState.FAILED}
+    for job in training.jobs_in(view(shown.state, training.CONTRACT), *states):
+        if with_ended or job.active or job.state is JobState.PROPOSED:
+            yield from proposal(shown, job.id)

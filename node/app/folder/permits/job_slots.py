@@ -1,0 +1,54 @@
+"""The slots of a job or query in the journal, and what its releases cost. Their names are part of the format."""
+
+from node.base.codec import encode
+from node.base.crypto import digest
+from node.base.types import Digest
+from node.core.permits import Journal, Kind, Name
+from node.ledger.contracts.training import JobView, named_terms
+
+
+def permit_name(job: JobView) -> Name:
+    """The permit under which this member takes part."""
+    if job.study is None:
+        return Name.of(Kind.JOB, job.id)
+    return Name.of(Kind.STUDY, job.study)
+
+
+def pin_slot(id_: Digest) -> str:
+    """Like the names of a job's files, it has only the short id. So no second job can claim those files."""
+    return f"job {id_.hex()[:16]} terms"
+
+
+def pin_of(job: JobView) -> bytes:
+    """The id of a started job, and a digest of its terms, participants, keys and weights, which are public."""
+    parts = (job.terms, *job.keys, *job.weights, *named_terms(job.options))
+    return job.id + digest("lepton/job/pin", *map(encode, parts))
+
+
+def input_slot(id_: Digest, training_round: int) -> str:
+    """For the statistics of round 0, or the root of a later update. A root is keyed by its update's secret seed."""
+    return f"job {id_.hex()} round {training_round} input"
+
+
+def commitment_slot(id_: Digest, training_round: int, attempt: int) -> str:
+    """For what a commitment publishes: the root, the score, the peak and the clip count."""
+    return f"job {id_.hex()} round {training_round} commitment {attempt}"
+
+
+def end_slot(id_: Digest) -> str:
+    """Marks an ended job, whose inputs the journal may lack. It gets no further ones."""
+    return f"job {id_.hex()} ended"
+
+
+def sent_rounds(journal: Journal, job: JobView) -> int:
+    """In how many rounds this member has released an update."""
+    numbers = range(1, job.terms.rounds + 1)
+    return sum(journal.release(input_slot(job.id, number)) is not None for number in numbers)
+
+
+def round_cost(job: JobView, earlier_rounds: int) -> int:
+    """The cost of one more update of a training job. As on the ledger, the total is rounded up, not each share."""
+    cost, rounds = job.privacy_cost or 0, job.terms.rounds
+    before = -(-cost * earlier_rounds // rounds)
+    after = -(-cost * (earlier_rounds + 1) // rounds)
+    return after - before

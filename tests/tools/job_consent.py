@@ -1,0 +1,63 @@
+"""The real gate for a training engine without a daemon. Its operator permits whatever the honest ledger shows."""
+
+import threading
+
+from node.app.daemon.consent.exits import Exits
+from node.app.daemon.consent.job_exits import JobExits
+from node.app.daemon.consent.job_gate import JobGate
+from node.app.folder.permits.approvals import job_permit
+from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.job_permits import proposal
+from node.app.folder.permits.shown import Shown
+from node.core.permits import Journal, Kind, Name, Permit, Recipient
+from node.engine.training.access import has_approved
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+
+KEY = bytes(32)
+
+
+class MemoryJournal:
+    """Like `JournalFile`."""
+
+    def __init__(self):
+        self._journal = Journal()
+        self._lock = threading.Lock()
+
+    def read(self):
+        return self._journal
+
+    def append(self, *entries):
+        self.update(lambda _: entries)
+
+    def update(self, decide):
+        with self._lock:
+            for entry in list(decide(self._journal)):
+                self._journal.apply(entry)
+
+    reconcile = update
+
+
+def job_gate(org, journal, state, clock, egress):
+    return JobGate(Gate(org, journal, clock, lambda _org: KEY, b"secret"), state, egress)
+
+
+def guarded(gate, served):
+    return Exits(JobExits(gate, lambda _job: None).declared(), lambda: None).guard(served)
+
+
+def permit_jobs(org, journal, state, ids):
+    """Write the permits for those of the jobs that the member has approved or proposed, unless it has them."""
+    for id_ in ids:
+        if journal.read().history(Name.of(Kind.JOB, id_)):
+            continue
+        if (job := training.job(view(state, training.CONTRACT), id_)) is None:
+            continue
+        permits = [
+            Permit(Name.of(Kind.MEMBER, peer), peer, recipients=(Recipient(peer, KEY),))
+            for peer in job.terms.participants
+        ]
+        permits += proposal(Shown(org, state, journal.read()), id_)
+        if has_approved(job, org):
+            permits.append(job_permit(journal.read(), org, job))
+        journal.append(*(permit for permit in permits if not journal.read().history(permit.name)))
