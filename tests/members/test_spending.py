@@ -73,6 +73,9 @@ async def test_a_ledger_that_is_set_back_cannot_spend_epsilon_twice(tmp_path):
         await assert_refused(net, await net.ask(MOST), Refusal.OVER_LIMIT)
 
         assert (spent(net), own_spent(net)) == (0, MOST.cost)
+        async with client(net.cluster["m1"]) as owner:
+            (budget,) = await owner.privacy.show("registry")
+        assert (budget["spent"], budget["own_spent"], budget["own_limit"]) == (0, MOST.cost, 2 * LIMIT)
         await net.run(Count(cost=LIMIT - MOST.cost))
         assert own_spent(net) == LIMIT
 
@@ -86,22 +89,23 @@ async def test_a_ledger_that_is_set_back_cannot_use_the_quota_twice(tmp_path):
 
 
 async def test_a_lowered_budget_holds_although_a_query_reached_the_ledger_first(tmp_path):
-    async with study_cluster(2) as net, client(net.cluster["m1"]) as owner:
+    async with study_cluster(3) as net:
         await start(net, tmp_path)
-        draws, hold = count_draws(net, "m1"), net.hold("m2", "commit")
-        first = await net.ask(MOST)
-        await net.cluster.until(lambda: own_spent(net) > 0, WAIT_S)
-
+        others = ("m2", "m3", net.analyst)
+        for org in others:
+            await net.cluster.kill(org)
         lowering = encode(SetBudget("m1/registry", cost_of(1.0), "1e-05"))
-        outcome = await net.cluster["m1"].up.backend.submit("privacy", "set-budget", lowering, WAIT_S)
-        hold.released.set()
+        await net.cluster["m1"].up.backend.submit("privacy", "set-budget", lowering, None)
+        await net.cluster.kill("m1")
+        for org in others:
+            await net.cluster.restart(org)
+        first = await net.ask(MOST)
 
-        assert outcome.code == "below-spent"
-        assert (await net.ended(first))["state"] == "failed"
-        await assert_refused(net, await net.ask(Count(cost=LIMIT // 10)), Refusal.OVER_BUDGET)
-        (budget,) = await owner.privacy.show("registry")
-        assert (budget["limit"], budget["own_limit"], budget["own_spent"]) == (2 * LIMIT, cost_of(1.0), MOST.cost)
-        assert draws == []
+        await net.cluster.restart("m1")
+        await net.cluster.until(lambda: net.job(first, "m1") is not None, WAIT_S)
+
+        await assert_refused(net, first, Refusal.OVER_BUDGET)
+        assert own_spent(net) == 0
 
 
 @pytest.mark.parametrize("is_lost", [False, True], ids=["restored", "lost"])
