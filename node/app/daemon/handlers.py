@@ -21,6 +21,7 @@ from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.permits.approvals import approval_in
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json

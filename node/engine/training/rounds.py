@@ -302,7 +302,8 @@ class Rounds:
         self._report.of(ledger_view.job).progress[self._services.org] = progress.detail
         message = encode(progress, PeerMessage)
         for org in ledger_view.round.cohort:
-            if org != self._services.org:
+            # The permit covers the participants, but not a round's record.
+            if org != self._services.org and org in ledger_view.job.terms.participants:
                 self._transport.send(org, message)
 
     def _watch(self, key: RoundKey, running: RunningRound, work: Work) -> Watch:

@@ -72,7 +72,10 @@ async def test_what_was_committed_before_the_restart_is_not_served(tmp_path, num
         member.egress = policy
         member.start()
         for peer, request in requests_in(world, number, aggregation):
-            with pytest.raises(BulkRefused, match=Refusal.EGRESS.value):
+            assert member.server._served[request.TAG].why_not(peer, request) == Refusal.EGRESS.value
+        for peer, request in requests_in(world, number, aggregation):
+            # The request is held until the ledger drops the member, which then is the reason.
+            with pytest.raises(BulkRefused):
                 await anext(member.server.serve(peer, encode(ask_for(request))))
         await world.until_done()
 
