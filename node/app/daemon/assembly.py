@@ -13,9 +13,9 @@ from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.exits import Exits, declared_exits
 from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.gate import ConsentGate
-from node.app.daemon.consent.reporting import ConsentReport, read_study_options
 from node.app.daemon.consent.job_exits import JobExits
 from node.app.daemon.consent.job_gate import JobGate
+from node.app.daemon.consent.reporting import ConsentReport, read_study_options
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser

@@ -14,6 +14,7 @@ from node.app.folder.approved_data import ApprovedRows
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import versions_read
 from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Refusal
 from node.engine.training.consent import Stop
 from node.learning.spec.job import JobSpec
 from node.ledger.apply import members_at_head
@@ -73,7 +74,9 @@ class ConsentGate:
                 "run lepton program allow, or leave the job with lepton job leave."
             )
             return Stop(why, is_reported=True)
-        if self.org in job.terms.participants and (refusal := self.jobs.why_not(job)) is not None:
+        # The next input reports any other refusal, with its cause.
+        refusal = self.jobs.why_not(job)
+        if refusal is Refusal.STOPPED or refusal is Refusal.EXPIRED:
             # A withdrawal that is on its way tells the ledger itself.
             return Stop(refusal.value, is_reported=not self.pending.stored)
         return None
