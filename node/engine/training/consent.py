@@ -24,6 +24,10 @@ StopOf = Callable[[JobView], Stop | None]
 class Releases(Protocol):
     """The gate. A release is on disk when its call returns. Methods raise `LeaveError` to refuse, and `OSError`."""
 
+    def awaits_approval(self, job: JobView) -> bool:
+        """Whether a training job lacks its permit, as after a restore, so that a person may approve it again."""
+        ...
+
     def require(self, job: JobView) -> None:
         """Check that the permit and the egress policy still allow inputs."""
         ...

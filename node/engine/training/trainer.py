@@ -2,6 +2,7 @@
 
 import asyncio
 from itertools import count
+from pathlib import Path
 from typing import Final
 
 from node.base.types import ZERO_DIGEST
@@ -48,6 +49,9 @@ class Trainer:
         # The permission may have ended even though the statistics or the update are already on disk.
         if (why := self._rows.why_not(job)) is not None:
             raise LearnerError(why)
+        if releases.awaits_approval(job):
+            # Its data is unavailable until then, and a round that needs this member waits for that.
+            await self._site(step).load(_read_nothing)
         await releases.begin(job, number)
         if number == 0:
             return await self._compute_statistics(step)
@@ -187,6 +191,10 @@ class Trainer:
         candidates = [org for org in record.cohort if org not in record.dropped]
         for work in inputs_of(self._services.org, plan_ranges(job.leaf_count, candidates, job.aggregation), candidates):
             self._services.fetcher.ask_early(work.owner, leaves_request(step, work))
+
+
+async def _read_nothing(data: Path) -> None:
+    pass
 
 
 def _clipping_note(own: OwnUpdate) -> str:

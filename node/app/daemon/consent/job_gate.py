@@ -65,6 +65,9 @@ class JobGate:
         """Record a person's approval. It blocks, so that no refusal is overtaken by it. Raises `OSError`."""
         self.gate.journal.update(lambda journal: [query_permit(Shown(self.gate.org, self.state, journal), query)])
 
+    def awaits_approval(self, job: JobView) -> bool:
+        return job.study is None and self.why_not(job) is Refusal.NO_PERMIT
+
     def require(self, job: JobView) -> None:
         if (why := self.egress.why_not(job)) is not None:
             raise LeaveError(why, EGRESS_RULE)
