@@ -1,0 +1,47 @@
+"""What a journal's entries add up to. `test_mutations` calls these tests, so they take no arguments."""
+
+from dataclasses import replace
+
+from node.core.permits import Charge, Journal, Kind, Name, Permit, Release, Stop
+
+DATA = "west/patients"
+JOB = Permit(Name.of(Kind.JOB, bytes(32)), "", limit=10)
+BUDGET = Permit(Name.of(Kind.BUDGET, DATA), "", limit=10)
+
+
+def test_stop_with_a_limit_lowers_but_never_raises():
+    for before, stop, after in ((10, 9, 9), (10, 11, 10), (10, 0, 0), (None, 5, 5)):
+        journal = Journal([replace(JOB, limit=before), Stop(JOB.name, limit=stop)])
+
+        assert journal.permit(JOB.name).limit == after
+
+
+def test_stopped_budget_is_zero():
+    assert Journal([BUDGET, Stop(BUDGET.name)]).budget(DATA).limit == 0
+
+
+def test_stop_creates_no_permit():
+    assert Journal([Stop(JOB.name, limit=5), Stop(JOB.name, keeps_results=True)]).last(JOB.name) is None
+
+
+def test_stopped_permit_is_listed_only_on_request_and_keeps_its_history():
+    journal = Journal([JOB, BUDGET, Stop(JOB.name)])
+
+    assert journal.permits() == [BUDGET]
+    assert journal.permits(Kind.JOB, stopped=True) == [JOB]
+    assert journal.history(JOB.name) == [JOB, Stop(JOB.name)]
+    assert journal.length == 3
+
+
+def test_releases_are_listed_by_permit():
+    own = Release(JOB.name, "a")
+
+    assert Journal([own, Release(BUDGET.name, "b")]).releases(JOB.name) == [own]
+
+
+def test_total_can_be_raised_but_not_lowered():
+    journal = Journal([Release(JOB.name, "a", charges=(Charge("account", 5),))])
+
+    assert journal.raised_to(JOB.name, "account", 4) == journal.raised_to(JOB.name, "account", 5) == []
+    journal.apply(*journal.raised_to(JOB.name, "account", 7))
+    assert journal.total("account") == 7
