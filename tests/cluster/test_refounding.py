@@ -289,7 +289,7 @@ def test_the_survivor_of_two_refounds_and_the_absent_member_and_a_backup_follow(
     assert net.json("north", "privacy", "show", "east/patients")[0]["epsilon"] == 5
 
 
-def test_a_returning_member_is_paused_until_it_has_undone_what_the_founder_forged(found):
+def test_a_returning_member_reports_what_the_founder_forged_until_it_is_undone(found):
     net = found("east", "north")
     site, root = net.site, net.root
     net.add_data("east", "patients", 1)
@@ -305,9 +305,11 @@ def test_a_returning_member_is_paused_until_it_has_undone_what_the_founder_forge
     net.run("east", "network", "refound", site.folder("north") / "genesis.json", "--accept-fork", "--yes")
     net.admit("east", ("north",))
 
-    paused = net.json("east", "status")["paused_because"]
-    assert "east/patients has no privacy budget; north may receive east/patients" in paused
+    def unconfirmed():
+        return [item["kind"] for item in net.json("east", "status")["unconfirmed"]]
+
+    assert unconfirmed() == ["budget", "grant"]
     net.publish("east", "privacy", "budget", "patients", "--epsilon", 8, "--yes")
-    assert "no privacy budget" not in net.json("east", "status")["paused_because"]
+    assert unconfirmed() == ["grant"]
     net.run("east", "data", "unauthorize", "patients", "--to", "north")
-    assert net.json("east", "status")["paused_because"] is None
+    assert unconfirmed() == []

@@ -294,7 +294,7 @@ async def test_a_task_runs_only_on_the_new_version(tmp_path):
         async def why_stopped_later():
             await cluster.until_height((outcome := await requester.tasks.run(file)).height)
             task = tasks.task(view(cluster["m2"].up.store.state, tasks.NAME), outcome.transaction)
-            return lambda: cluster["m2"].up._gate.why_not_task(task)
+            return lambda: cluster["m2"].up._gate.why_not_task(outcome.transaction, task)
 
         earlier = await why_stopped_later()
         assert earlier() is None
