@@ -2,8 +2,11 @@
 
 import pytest
 
+from node.app.folder.permits.job_slots import input_slot
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.spending import missed_releases
 from node.app.folder.permits.store import journal_of
-from node.core.permits import Kind, Name, Stop
+from node.core.permits import Journal, Kind, Name, Stop
 from node.ledger.contracts.training import JobState
 from node.operator import OperatorRefusal
 from tests.members.test_approved_terms import propose_job
@@ -66,3 +69,14 @@ async def test_a_repeated_approval_needs_both_approvers():
         permit = await owner.permits.show(study)
         assert (permit["state"], permit["person"], permit["terms"]["file"]) == ("active", BEN.name, "rows.csv")
         assert await owner.approvals.list() == []
+
+
+async def test_the_rounds_of_a_job_stay_used_if_its_approval_is_lost():
+    async with study_cluster(1, analyst=False) as net:
+        job, m1 = await propose_job(net, 500), net.cluster["m1"]
+        await m1.up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(lambda: net.job(job).training_round > 1, WAIT_S)
+
+        restored = Journal(missed_releases(Shown("m1", m1.up.store.state, Journal())))
+
+        assert restored.release(input_slot(job, 1)).digest == m1.up.journal.read().release(input_slot(job, 1)).digest

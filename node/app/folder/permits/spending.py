@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from node.app.folder.permits.approvals import study_permit, terms_of
+from node.app.folder.permits.approvals import has_other_terms, job_permit, study_permit, terms_of
 from node.app.folder.permits.job_permits import approved_queries, proposals
 from node.app.folder.permits.job_slots import (
     end_slot,
@@ -64,6 +64,9 @@ def missed_releases(shown: Shown, pins: Mapping[Digest, bytes] | None = None) ->
             if not is_pinned:
                 yield replace(pin, charges=_query_charges(shown, permit, job))
             yield from _missed_updates(shown, permit, job)
+        elif job.study is None and not has_other_terms(journal, job):
+            # It may be approved again, which must not free its rounds. `missed_totals` charges its data set.
+            yield from _missed_updates(shown, job_permit(journal, shown.org, job), job)
 
 
 def missed_totals(shown: Shown) -> Iterator[Release]:
