@@ -380,6 +380,9 @@ class TrainingEngine(Capability):
         """
         if job_view.active and job_view.id not in self._jobs.abandoned:
             self._jobs.abandoned[job_view.id] = why
+            if rule == PERMISSION_RULE and (stop := self._stop_of(job_view)) is not None:
+                # A step can notice a withdrawal first. Leaving would then overtake the operator's own call.
+                self._jobs.stops[job_view.id] = stop
             if job_view.exact and job_view.study is None:
                 self._jobs.rules[job_view.id] = rule
                 if job_view.id == self._report.worked_on:
