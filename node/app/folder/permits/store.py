@@ -24,6 +24,9 @@ from node.edge.storage.formats import check_tag
 from node.operator.actor import ACTOR
 
 LOCK_WAIT_S: Final = 30.0
+TICK_NS: Final = 20_000_000
+COARSE_TICK_NS: Final = 2_000_000_000
+"""Two writes within this time can leave the same timestamp. The second limit is for whole-second timestamps."""
 CACHED_MAX: Final = 128
 _SCHEMA: Final = (
     "CREATE TABLE entries (number INTEGER PRIMARY KEY, content BLOB NOT NULL, checksum BLOB NOT NULL)",
@@ -52,17 +55,25 @@ class JournalFile:
         self._checksum = b""
         self._lock = threading.RLock()
         self._is_writing = False
+        self._stamp: tuple[int, ...] | None = None
+        """That of the file before it was last read."""
 
     def read(self) -> Journal:
         """All entries up to now. For a folder of an earlier release, those that the first write will import."""
         if self._is_writing:
             # No other process can append meanwhile, so the event loop needn't wait for another thread's sync.
             return self._journal
+        # The gate reads several times for each chunk, and connecting costs far more than this.
+        stamp = _stamp_of(self._folder.permits)
+        if stamp is not None and stamp == self._stamp:
+            return self._journal
         with self._lock:
             if self._folder.permits.exists():
                 with self._connected() as connection:
                     if _is_created(connection):
-                        return self._catch_up(connection)
+                        journal = self._catch_up(connection)
+                        self._stamp = stamp
+                        return journal
             return Journal(self._imported())
 
     def append(self, *entries: Entry) -> None:
@@ -158,6 +169,19 @@ def journal_of(folder: Folder) -> JournalFile:
 @lru_cache(CACHED_MAX)
 def _journal_in(root: Path) -> JournalFile:
     return JournalFile(Folder(root))
+
+
+def _stamp_of(path: Path) -> tuple[int, ...] | None:
+    """What any later write changes. None if the file is missing, or was written too recently to be sure of that."""
+    now_ns = time.time_ns()
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    tick_ns = TICK_NS if status.st_ctime_ns % 1_000_000_000 else COARSE_TICK_NS
+    if now_ns - status.st_ctime_ns <= tick_ns:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
 def _is_created(connection: sqlite3.Connection) -> bool:
