@@ -62,12 +62,18 @@ class Forger:
 
     async def call(self, org, contract, method, payload):
         """Apply a valid call that `org` never made, to its own contract. Returns the transaction's id."""
+        id_, state = self.run(org, contract, method, payload)
+        assert id_ is not None
+        await self.reset(self.entries(contract, state=state), contract)
+        return id_
+
+    def run(self, org, contract, method, payload, before=None):
+        """The id that such a call would have, or None if it is invalid, and the state after it."""
         chain, nonce = self.member.up.chain, int.from_bytes(os.urandom(7))
         transaction = Transaction(TransactionBody(chain, org, nonce, 0, contract, method, encode(payload)), bytes(64))
-        overlay = Overlay(self.state)
-        assert PendingState(org, chain, self.state, WithdrawalFiles(self.member.folder)).run(overlay, transaction)
-        await self.reset(self.entries(contract, state=overlay), contract)
-        return transaction.id
+        overlay = before or Overlay(self.state)
+        is_valid = PendingState(org, chain, self.state, WithdrawalFiles(self.member.folder)).run(overlay, transaction)
+        return transaction.id if is_valid else None, overlay
 
 
 @contextmanager

@@ -24,7 +24,7 @@ class _Jumping(selectors.DefaultSelector):
         return ready
 
 
-class _Inline(ThreadPoolExecutor):
+class InlineExecutor(ThreadPoolExecutor):
     """Works at once on the caller's thread: the virtual clock would not wait for another one."""
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
@@ -43,7 +43,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._jumping = _Jumping()
         super().__init__(self._jumping)
-        self.set_default_executor(_Inline(1))
+        self.set_default_executor(InlineExecutor(1))
 
     def time(self) -> float:
         """Virtual seconds."""

@@ -1,0 +1,53 @@
+"""A member sends only what its people have allowed, on any ledger. See docs/internals/testing.md."""
+
+import sys
+
+import pytest
+
+from tests.tools.permit_search.analyses import Jobs, Studies
+from tests.tools.permit_search.bugs import BUGS, without
+from tests.tools.permit_search.oracle import Leak
+from tests.tools.permit_search.run import run
+from tests.tools.permit_search.sharing import Sharing
+from tests.tools.variants import sample
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the virtual clock reads /proc")]
+
+STEPS = 25
+SEEDS_PER_BUG_MAX = 20
+
+
+@pytest.mark.parametrize("seed", sample(range(1, 21), 3))
+def test_keys_chunks_and_task_results_leave_only_with_consent(seed, tmp_path):
+    reached = run(Sharing, seed, tmp_path, steps=40)
+
+    assert {"key", "task result"} <= reached.keys()
+    if seed == 3:
+        assert {"chunk", "restart", "restore"} <= reached.keys()
+
+
+@pytest.mark.parametrize("seed", sample(range(1, 16), 5))
+def test_queries_stay_within_their_studies_and_budgets(seed, tmp_path):
+    reached = run(Studies, seed, tmp_path, STEPS)
+
+    assert {"query input", "private input", "query result"} <= reached.keys()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_jobs_send_one_update_for_each_approved_round(seed, tmp_path):
+    reached = run(Jobs, seed, tmp_path, steps=15)
+
+    assert {"job update", "private input", "model"} <= reached.keys()
+
+
+@pytest.mark.parametrize("bug", sample(BUGS, "stop", "recipient", "pinned-key"))
+def test_search_finds_a_leak_if_the_gate_lacks_a_check(bug, tmp_path_factory):
+    theme, check, first_seed = BUGS[bug]
+
+    def search():
+        for seed in range(first_seed, first_seed + SEEDS_PER_BUG_MAX):
+            run(theme, seed, tmp_path_factory.mktemp(bug), STEPS)
+
+    with without(check), pytest.raises(Leak, match=r"seed \d+:(?s:.*)LEAK"):
+        search()

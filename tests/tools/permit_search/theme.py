@@ -1,0 +1,44 @@
+"""The steps that all themes have. Each kind of consent is either given by the operator, or forged in its name."""
+
+from node.ledger.contracts import privacy
+from tests.tools.permit_search.world import DATA, OWNER
+
+
+class Theme:
+    LIMITS = (1_000,)
+
+    def __init__(self, world, forgeries):
+        self.world = world
+        self.random = world.random
+        self.oracle = world.oracle
+        self.forgeries = forgeries
+
+    @property
+    def consent(self):
+        return self.oracle.consent
+
+    async def allow(self, is_forged, contract, method, payload, note):
+        """`note()` tells the oracle. A rejected call allows nothing."""
+        if is_forged:
+            return await self.forgeries.call(OWNER, contract, method, payload)
+        before = self.oracle.copy()
+        note()
+        id_ = await self.world.call(OWNER, contract, method, payload)
+        if id_ is None:
+            self.oracle.consent = before
+        return id_
+
+    async def set_budget(self, is_forged=False, data=None, limit=None):
+        call = privacy.SetBudget(data or self.random.choice(DATA), limit or self.random.choice(self.LIMITS), "1e-05")
+        if is_forged:
+            await self.forgeries.call(OWNER, "privacy", "set-budget", call)
+            return
+        if call.limit > self.consent.budgets.get(call.data, call.limit):
+            self.consent.budgets[call.data] = call.limit
+        if await self.world.withdraw("privacy", "set-budget", call):
+            self.oracle.lower_budget(call.data, call.limit)
+
+    async def remove_budget(self, is_forged):
+        data = self.random.choice(list(self.consent.budgets) or DATA)
+        call = privacy.RemoveBudget(data)
+        await self.allow(is_forged, "privacy", "remove-budget", call, lambda: self.consent.budgets.pop(data, None))
