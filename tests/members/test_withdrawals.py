@@ -251,6 +251,9 @@ async def test_a_member_that_leaves_the_network_pauses_until_it_is_removed():
             if M2 not in members_at_head(leaver.store.state).keys:
                 break
             assert why == "this member is leaving the network"
+            # The others disconnect it with that block, which it may then never get.
+            if not leaver.transport.connected():
+                break
             await asyncio.sleep(0.001)
 
 
