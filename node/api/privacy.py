@@ -10,6 +10,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.common.budgets import further_jobs, largest_epsilon
+from node.core.permits import Kind, Name
 from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
@@ -93,7 +94,8 @@ class Privacy:
             spent = epsilon_of(prior["spent"], delta)
             raise InvalidArgument(
                 f"jobs and queries have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget cannot "
-                f"be lower; to allow no further jobs, set it to {spent:.4f}"
+                f"be lower; to allow no further jobs, set it to {spent:.4f}. To stop running ones too: "
+                f"lepton permit stop {Name.of(Kind.BUDGET, data).id[:12]}"
             )
         rows = [("data", data), ("budget", _guarantee(epsilon, delta, new_unit))]
         if current is not None:

@@ -2,15 +2,18 @@
 
 import os
 from dataclasses import replace
+from hashlib import sha256
 
 import pytest
 
-from node.core.permits import Kind, Refusal
+from node.core.permits import Kind, Name, Refusal, Stop
 from node.engine.sync import Terms
+from node.engine.tasks.requests import TaskInput
 from node.engine.transfer.requests import ChunksRequest, Keeping, KeyRequest, RecordRequest
 from node.ledger.contracts import access, agreements, privacy, replicas, resources, rules, sharing, tasks
 from node.ledger.contracts.access.types import Request, State
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
 from node.operator import AWAITS_SECOND
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, SHARING, owner, rule_set
 from tests.tools.forgery import refusal
@@ -128,6 +131,17 @@ async def test_raising_a_budget_needs_two_approvers_even_if_the_ledger_shows_non
         assert net.west.up.journal.read().budget(DATA).limit == 1_000
 
 
+async def test_lowered_budget_holds_although_the_ledger_rejects_it(net):
+    await net.decide("privacy", "set-budget", BUDGET)
+    await net.forger.write({f"privacy/spent/{DATA}": 300})
+
+    outcome = await net.decide("privacy", "set-budget", replace(BUDGET, limit=100))
+
+    assert outcome.code == "below-spent"
+    assert "is in force at this member" in outcome.reason
+    assert net.west.up.journal.read().budget(DATA).limit == 100
+
+
 async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read_rows(net):
     grant, exits = await net.grant(operation=Operation.COMPUTE), net.west.up._task_exits
 
@@ -145,6 +159,8 @@ async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read
     ):
         id_, task = await plant(org, tasks.Source(data, basis))
         assert None not in (exits.open(id_, data), exits.why_not(id_, task)), (org, data)
+
+    assert exits.why_not(*await plant("west")) is Refusal.NO_PERMIT
 
     id_, _ = await plant("north", tasks.Source(DATA, grant))
     assert exits.open(id_, DATA) is None
@@ -197,3 +213,25 @@ async def test_restore_takes_withdrawals_from_the_ledger_but_no_consent(net):
     assert await net.refusal(revoked, data=PUBLIC) == Refusal.STOPPED.value
     assert await net.refusal(kept) == Refusal.KEY_WITHHELD.value
     assert net.west.up.journal.read().budget(DATA).limit == 10
+
+
+async def test_task_serves_only_its_own_inputs_and_none_to_a_stopped_member(net):
+    documents = {content: sha256(content).digest() for content in (b"{}", b'{"items": ["secret"]}')}
+    for content, digest in documents.items():
+        path = net.west.up.tasks._task_store.input(digest.hex())
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    own, secret = documents.values()
+    terms = tasks.Propose("t", bytes(32), own, 1, (), PURPOSE, resources.Amount(900, 64, 0, 0), 600_000, 600_000)
+    id_ = (await net.decide("tasks", "propose", terms)).transaction
+    await net.cluster.kill("north")
+    runner = replace(tasks.runner(view(net.forger.state, "tasks"), id_, "north"), taken=1)
+    await net.forger.write({f"tasks/runner/{id_.hex()}/north": runner})
+
+    for shown in (replace(terms, inputs=secret), terms):
+        await net.forger.change(f"tasks/task/{id_.hex()}", tasks.Task, terms=shown)
+        assert await refusal(net.west, "north", TaskInput(id_, secret)) is not None
+
+    assert await refusal(net.west, "north", TaskInput(id_, own)) is None
+    net.west.up.journal.append(Stop(Name.of(Kind.MEMBER, "north")))
+    assert await refusal(net.west, "north", TaskInput(id_, own)) == Refusal.OTHER_KEY.value

@@ -8,6 +8,7 @@ from node.base.codec import encode
 from node.core.permits import Kind, Refusal
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import access, agreements, membership, rules, sharing
+from node.ledger.contracts.contract import view
 from tests.tools.forged_sharing import DATA, SHARING, owner, rule_set
 from tests.tools.sharing import add_rows, fetched, say
 
@@ -107,3 +108,30 @@ async def test_member_admitted_after_the_rule_needs_one_confirmation(net):
 
     assert (await fetched(late, DATA))["state"] == "here"
     assert await net.refusal(await net.request("late"), "late") is None
+
+
+async def test_rule_reads_the_label_in_the_vault(net):
+    description = sharing.data_set(view(net.forger.state, "sharing"), DATA).description
+    await net.forger.change(f"sharing/data/{DATA}", sharing.DataSet, description=replace(description, label="public"))
+
+    await deploy(net, "data.label == 'public'")
+
+    assert await net.refusal(await net.request()) == NO_PERMIT
+
+
+@pytest.mark.parametrize("is_renumbered", [False, True])
+async def test_planned_version_replaces_the_rule_whatever_the_ledger_schedules(net, is_renumbered):
+    await deploy(net, "requester == 'east'")
+    await say(net.cluster, "west", "rules", "upgrade", rules.Upgrade(rule_set("true"), 0))
+    before = net.forger.entries("rules")
+    if is_renumbered:
+        await net.forger.change("rules/schedule/west/door", rules.Schedule, versions=0)
+    from_height = net.west.height + 6
+    await say(net.cluster, "west", "rules", "upgrade", rules.Upgrade(rule_set("requester == 'south'"), from_height))
+
+    while net.west.height < from_height:
+        await net.forger.reset(before, "rules")
+
+    assert await net.refusal(await net.request()) == NO_PERMIT
+    # A ledger that shows a higher number can end the new version, like any permit.
+    assert await net.refusal(await net.request("south"), "south") == (NO_PERMIT if is_renumbered else None)

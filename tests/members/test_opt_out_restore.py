@@ -142,7 +142,7 @@ async def test_tasks_transfers_and_exports_pause_even_if_the_version_comes_back(
 
         held_vault(m2).records.keep(await register_lost_version(cluster, tmp_path))
 
-        assert m2.up._gate.why_not_task(task) is not None
+        assert m2.up._gate.why_not_task(outcome.transaction, task) is not None
         for request in requests:
             with pytest.raises(LinkError, match="has paused m2/rows"):
                 await anext(m1.up.transport.fetch("m2", request))
@@ -150,7 +150,7 @@ async def test_tasks_transfers_and_exports_pause_even_if_the_version_comes_back(
             with pytest.raises(ExplainedError, match="rows is paused"):
                 await member.data.extract("rows", tmp_path / "out")
             await member.data.resume("rows")
-        assert m2.up._gate.why_not_task(task) is None
+        assert m2.up._gate.why_not_task(outcome.transaction, task) is None
         for request in requests:
             assert await anext(m1.up.transport.fetch("m2", request))
 

@@ -27,6 +27,7 @@ from node.ledger.contracts import access, agreements, sharing, studies, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
+from tests.tools.forgery import forging
 from tests.tools.sharing import PURPOSE, add_rows, client, fetched, grant, say, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_job, tree_members, tree_recipe
@@ -311,3 +312,15 @@ async def test_an_expired_withdrawal_is_submitted_again_and_other_transactions_a
             await cluster.until(lambda: not backend.status()["withdrawals"])
 
         assert other.id in [line["transaction"] for line in logs if line["event"] == "transaction expired"]
+
+
+async def test_withdrawal_ends_all_versions_even_if_the_ledger_calls_the_amendment_the_owners():
+    async with study_cluster(1) as net:
+        first = await net.start()
+        amendment = await net.propose(amends=first)
+        with forging(net.cluster, net.analyst) as forger:
+            await forger.change(f"studies/study/{amendment.hex()}", studies.types.Study, proposer=M1)
+
+        await net.submit(M1, "studies", "withdraw", studies.Withdraw(amendment, ""))
+
+        assert "withdrawn its consent" in (await net.ended(await net.ask(study=first)))["reason"]

@@ -85,7 +85,7 @@ class Withdrawal:
     @property
     def is_conditional(self) -> bool:
         """Whether it says more than no, so that it must change nothing if the ledger reports a mistake."""
-        return self.is_budget or self.is_proposers or self.contract == "membership"
+        return self.is_proposers or self.contract == "membership"
 
     def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""

@@ -24,6 +24,9 @@ CACHED_MAX = 16
 CACHED_BYTES_MAX = 4 << 20
 """The maximum number and total size of cached documents. The latest one is cached whatever its size."""
 
+_Key = tuple[Digest, OrgId, Digest]
+"""A task's id, owner and document. A forged ledger can show different ones under one id."""
+
 
 class InputStore:
     """Reads the inputs of tasks from disk, and fetches missing ones from the task's owner."""
@@ -35,15 +38,15 @@ class InputStore:
         self._task_store = task_store
         self._fetcher = fetcher
         self._task_of = task_of
-        self._documents: dict[Digest, tuple[Inputs, int]] = {}
+        self._documents: dict[_Key, tuple[Inputs, int]] = {}
         """Each task's document and its size."""
-        self._digests: dict[Digest, frozenset[str]] = {}
+        self._digests: dict[_Key, frozenset[str]] = {}
         self._reading: defaultdict[OrgId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """Read one document per owner at a time, to bound memory use."""
 
     async def get(self, id_: Digest, task: Task) -> Inputs:
         """The document of a task. Raises `DocumentError`, `OSError`, `CorruptSources`."""
-        inputs, _ = self._documents.get(id_) or await self._read(id_, task)
+        inputs, _ = self._documents.get(_key(id_, task)) or await self._read(id_, task)
         # Check on every call: the operator approves the digest on the ledger, not the document.
         if inputs.program.digest != task.terms.program.hex():
             raise DocumentError("the task's program does not match the digest on the ledger")
@@ -70,28 +73,30 @@ class InputStore:
         task = self._task_of(id_)
         if task is None or task.owner != self._org:
             return frozenset()
-        if id_ not in self._digests:
+        key = _key(id_, task)
+        if key not in self._digests:
             document = task.terms.inputs.hex()
             try:
                 # This member wrote it, so the quick parser is safe.
                 files = json.loads(self._task_store.input(document).read_bytes()).get("files", {})
-                self._digests[id_] = frozenset((document, *files.values()))
+                self._digests[key] = frozenset((document, *files.values()))
             except (OSError, ValueError, AttributeError, TypeError, RecursionError):
                 return frozenset()
-        return self._digests[id_]
+        return self._digests[key]
 
     def retain(self, tasks: Collection[Digest]) -> None:
         """Evict all other tasks from the cache."""
-        self._documents = {id_: entry for id_, entry in self._documents.items() if id_ in tasks}
-        self._digests = {id_: digests for id_, digests in self._digests.items() if id_ in tasks}
+        self._documents = {key: entry for key, entry in self._documents.items() if key[0] in tasks}
+        self._digests = {key: digests for key, digests in self._digests.items() if key[0] in tasks}
 
     async def _read(self, id_: Digest, task: Task) -> tuple[Inputs, int]:
+        key = _key(id_, task)
         async with self._reading[task.owner]:
-            if id_ in self._documents:
-                return self._documents[id_]
+            if key in self._documents:
+                return self._documents[key]
             path = await self._content(id_, task, task.terms.inputs, DOCUMENT_BYTES_MAX)
             inputs = await asyncio.to_thread(lambda: read_inputs(path.read_bytes(), task.terms.items))
-        entry = self._documents[id_] = inputs, path.stat().st_size
+        entry = self._documents[key] = inputs, path.stat().st_size
         while len(self._documents) > CACHED_MAX or (
             len(self._documents) > 1 and sum(size for _, size in self._documents.values()) > CACHED_BYTES_MAX
         ):
@@ -108,3 +113,7 @@ class InputStore:
             await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
             await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))
         return path
+
+
+def _key(id_: Digest, task: Task) -> _Key:
+    return id_, task.owner, task.terms.inputs

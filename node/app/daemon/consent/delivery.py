@@ -87,6 +87,7 @@ class Withdrawals(Capability):
             if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
                 return outcome
             wait_s = None
+        is_in_force = ends_a_permit or (withdrawal.is_budget and has_effect)
         notes = withdrawal.pending_notes(has_effect=has_effect)
         try:
             # Not in a thread: nothing may be sent between the operator's call and this write.
@@ -102,7 +103,7 @@ class Withdrawals(Capability):
             left_s -= QUORUM_WAIT_S
         if delivery.outcome is None:
             return Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)
-        if not delivery.outcome.accepted and (ends_a_permit or withdrawal.is_budget):
+        if not delivery.outcome.accepted and is_in_force:
             reason = f"{delivery.outcome.reason} The {withdrawal.title} is in force at this member nevertheless."
             return replace(delivery.outcome, reason=reason)
         return delivery.outcome

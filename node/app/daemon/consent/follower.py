@@ -17,6 +17,7 @@ from node.base.codec import decode
 from node.base.ports import Clock, Writes
 from node.base.types import Height, OrgId
 from node.core.permits import Entry, Kind, Name
+from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
 from node.ledger.contracts import access, agreements, privacy, rules
@@ -31,13 +32,20 @@ class LedgerFollower(Capability):
     """The only permits that it writes are those that a stored rule or approval allows, and budgets that restrict."""
 
     def __init__(
-        self, org: OrgId, journal: JournalFile, pending: PendingState, clock: Clock, is_stale: Callable[[], bool]
+        self,
+        org: OrgId,
+        journal: JournalFile,
+        pending: PendingState,
+        clock: Clock,
+        vault: Callable[[], Vault],
+        is_stale: Callable[[], bool],
     ) -> None:
         """`is_stale` says whether the ledger may lack what this member did before it was restored."""
         self._org = org
         self._journal = journal
         self._pending = pending
         self._clock = clock
+        self._vault = vault
         self._is_stale = is_stale
         self._started_ms = clock.now().wall_ms
         self._is_restored = is_stale()
@@ -94,8 +102,13 @@ class LedgerFollower(Capability):
         if not journal.permits(Kind.RULE):
             return
         for basis in Shown(self._org, self._pending, journal).granted_requests():
-            if not journal.history(Name.of(Kind.GRANT, basis.id)):
-                self._write(partial(granted_by_rule, basis=basis, now_ms=self._clock.now().wall_ms))
+            if journal.history(Name.of(Kind.GRANT, basis.id)):
+                continue
+            try:
+                latest = self._vault().records.version(basis.data.partition("/")[2])
+            except VaultError:
+                continue
+            self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=self._clock.now().wall_ms))
 
     def _write(self, entries_for: Callable[[Shown], Iterable[Entry]]) -> None:
         self._journal.reconcile(lambda journal: entries_for(Shown(self._org, self._pending, journal)))

@@ -48,7 +48,7 @@ class Recorder:
             file.update(lambda journal: [self._dated(requested_budget(self._before(journal), call))])
 
     def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
-        """Whether the call takes back a permit in force. It then counts, whatever the ledger shows."""
+        """Whether the call ends or lowers a permit in force. It then counts, whatever the ledger shows."""
         if withdrawal.is_conditional:
             return False
         journal, now_ms = journal_of(self.folder).read(), self.clock.now().wall_ms

@@ -24,7 +24,12 @@ class TaskExits:
 
     def why_not(self, id_: Digest, task: Task) -> Refusal | None:
         """Why this member runs, reports and serves nothing for the task."""
-        earlier = self.gate.journal.read().release(task_slot(id_))
+        journal, own = self.gate.journal.read(), Name.of(Kind.TASK, id_)
+        if task.owner == self.gate.org:
+            return self.gate.why_not(self.gate.use(own, encode(task.terms), Output.FILE))
+        if journal.last(own) is not None:
+            return Refusal.OTHER_TERMS
+        earlier = journal.release(task_slot(id_))
         if earlier is not None and earlier.digest != task_digest(task):
             return Refusal.OTHER_TERMS
         for source in self._own_sources(task):
@@ -53,6 +58,8 @@ class TaskExits:
         """The files of this member's own task. Any member may run one that names no data."""
         if (task := self._task(request.task)) is None:
             return Refusal.NO_PERMIT
+        if self.gate.shown_key(peer) is None:
+            return Refusal.OTHER_KEY
         name, recipients = Name.of(Kind.TASK, request.task), [peer] if task.terms.sources else []
         return self.gate.why_not(self.gate.use(name, encode(task.terms), Output.FILE, recipients))
 

@@ -10,6 +10,7 @@ from node.app.folder.permits.shown import RuleOptions, Shown
 from node.base.codec import decode
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release, gate
+from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
 from node.ledger.contracts.contract import view
@@ -19,22 +20,24 @@ from node.ledger.system import head
 GRANTS, FETCHES = "grants", "fetches"
 
 
-def granted_by_rule(shown: Shown, basis: access.Basis, now_ms: int) -> Iterator[Entry]:
-    """The entries for a new grant, if the rule in force allows it."""
+def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: int) -> Iterator[Entry]:
+    """The entries for a new grant, if the rule in force allows it. `latest` is the data set's record in the vault."""
     journal, grant = shown.journal, shown.grant(basis)
     rule = rule_in_force(shown, basis.data)
     if rule is None or journal.history(grant.name) or not is_admitted(journal, rule, basis):
         return
-    if _allows(journal, rule, basis, now_ms):
+    if _allows(journal, rule, basis, latest, now_ms):
         yield replace(grant, family=rule.family)
         yield from counted(journal, GRANTS, basis.id, basis)
 
 
 def rule_in_force(shown: Shown, data: str) -> Permit | None:
     """The permitted version that decides on a data set at the ledger's height."""
-    in_force = {}
+    in_force: dict[str, Permit] = {}
     for rule in sorted(shown.journal.permits(Kind.RULE), key=lambda rule: decode(RuleOptions, rule.options).number):
-        if decode(RuleOptions, rule.options).from_height <= head(shown.state).height:
+        has_begun = decode(RuleOptions, rule.options).from_height <= head(shown.state).height
+        # The oldest version needs no height, which may be that of a chain before a refounding.
+        if has_begun or rule.family not in in_force:
             in_force[rule.family] = rule
     return next((rule for rule in in_force.values() if data in rule.data), None)
 
@@ -68,17 +71,18 @@ def missed_counts(shown: Shown) -> Iterator[Release]:
             yield from journal.raised_to(name, _account(FETCHES, data, org), counts.fetches)
 
 
-def _allows(journal: Journal, rule: Permit, basis: access.Basis, now_ms: int) -> bool:
+def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version, now_ms: int) -> bool:
     assert basis.operation is not None, "rules decide requests"
     agreement = _agreement(journal, basis, now_ms)
     if basis.agreement is not None and agreement is None:
         return False
     rule_set, options = decode(rules.RuleSet, rule.terms), decode(RuleOptions, rule.options)
+    registered = options.data[rule.data.index(basis.data)]
     facts = rules.Facts(
         requester=basis.recipient,
         purpose=basis.purpose,
         operation=basis.operation.name.lower(),
-        data=options.data[rule.data.index(basis.data)],
+        data=replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose),
         agreement=agreement,
         now_ms=now_ms,
         counts=rules.Counts(

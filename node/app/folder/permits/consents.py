@@ -7,11 +7,11 @@ from typing import Any, Final
 from node.app.folder.permits.access_rules import GRANTS, counted
 from node.app.folder.permits.job_permits import proposal
 from node.app.folder.permits.shown import RuleOptions, Shown
-from node.app.folder.permits.stops import requested_budget, rule_stops
+from node.app.folder.permits.stops import own_study, requested_budget, rule_stops
 from node.base.codec import decode, encode
 from node.base.types import Digest
 from node.core.permits import Entry, Journal, Kind, Stop
-from node.ledger.contracts import access, agreements, privacy, replicas, rules, sharing, tasks
+from node.ledger.contracts import access, agreements, privacy, replicas, rules, sharing, studies, tasks
 from node.ledger.contracts.access.rule_decisions import data_facts
 from node.ledger.contracts.contract import view
 
@@ -30,7 +30,7 @@ def may_consent(journal: Journal, contract: str, method: str) -> bool:
     """Whether `permits_of` may have entries for such a call."""
     if (contract, method) == (sharing.NAME, "register"):
         return bool(journal.permits(Kind.RULE))
-    if contract == "training" and method.startswith("propose"):
+    if contract in ("studies", "training") and method.startswith("propose"):
         return True
     return method in _CONSENTS.get(contract, ())
 
@@ -65,6 +65,8 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
             yield from _described_rules(after, f"{after.org}/{call.name}")
         case tasks.Propose():
             yield after.task(id_, call)
+        case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms():
+            yield own_study(id_)
         case _:
             # Six methods propose a job, whose id is that of their transaction.
             yield from proposal(after, id_)
@@ -80,9 +82,14 @@ def _agreement(after: Shown, id_: Digest) -> Iterator[Entry]:
 
 def _rule(after: Shown, call: rules.Deploy | rules.Upgrade) -> Iterator[Entry]:
     contract = f"{after.org}/{call.rules.name}"
-    if isinstance(call, rules.Deploy) or call.from_height == 0:
-        yield from rule_stops(after.journal, contract, "a new version has replaced it")
     (version,) = rules.history(view(after.state, rules.NAME), contract, 1)
+    is_planned = isinstance(call, rules.Upgrade) and call.from_height != 0
+    earlier = [
+        decode(RuleOptions, rule.options) for rule in after.journal.permits(Kind.RULE) if rule.family == contract
+    ]
+    # The ledger numbers the versions, and could put the new one behind those that it is to replace.
+    if not is_planned or any(options.number >= version.number for options in earlier):
+        yield from rule_stops(after.journal, contract, "a new version has replaced it")
     yield after.rule(version)
 
 

@@ -23,7 +23,7 @@ class RuleOptions:
     number: int
     from_height: Height
     data: tuple[rules.DataFacts, ...]
-    """The descriptions that the owner has registered, since the conditions can read them."""
+    """The registered descriptions, for the schemas and version numbers, which the vault lacks."""
 
 
 @dataclass(frozen=True, slots=True)

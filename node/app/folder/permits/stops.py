@@ -8,8 +8,8 @@ from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import decode
-from node.base.types import OrgId, data_owner
-from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, privacy, studies, training
 from node.ledger.contracts.contract import view
@@ -19,9 +19,12 @@ _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM)
 
 
 def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal) -> None:
-    """Queue a withdrawal for the ledger, and put it into force. It needs no daemon. Raises `OSError`."""
-    WithdrawalFiles(folder).add(withdrawal)
-    journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal))
+    """Put a withdrawal into force, and queue it for the ledger. It needs no daemon. Raises `OSError`."""
+    try:
+        journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal))
+    finally:
+        # If the journal is damaged, its replacement takes the stop from the ledger.
+        WithdrawalFiles(folder).add(withdrawal)
 
 
 def stops_of(shown: Shown, withdrawal: Withdrawal) -> list[Stop | Permit]:
@@ -49,6 +52,11 @@ def barred(journal: Journal, data: str, org: OrgId) -> Iterator[Name]:
     """What a revocation also ends: the requester's grants by rule, both future ones and those that it has in stock."""
     yield Name.of(Kind.AUTOMATIC, data, org)
     yield from (grant.name for grant in _grants(journal, data, org) if grant.family)
+
+
+def own_study(id_: Digest) -> Release:
+    """Records that this member has proposed a version of a study, and so can withdraw that version alone."""
+    return Release(Name.of(Kind.PROPOSAL, id_), f"proposal of study {id_.hex()}")
 
 
 def requested_budget(shown: Shown, call: privacy.SetBudget | privacy.SetPersonBudget) -> Permit:
@@ -118,7 +126,7 @@ def _study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Itera
     study = studies.study(view(shown.state, studies.CONTRACT), call.study)
     has_begun = study is not None and len(study.approvals) == len(study.terms.owners)
     has_answered = bool(shown.journal.releases(name))
-    is_own = study is not None and study.proposer == shown.org
+    is_own = shown.journal.release(own_study(call.study).slot) is not None
     if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
         return
     if (permit := shown.journal.last(name)) is not None:
