@@ -171,7 +171,8 @@ async def seal_like_an_earlier_release(net, name):
     key = VersionKey(vault.key_of(version), version.id, version.kind, len(version.digests), version.digests)
     binding = Binding(owner.up.chain, None, version.data, 1, basis, GRANTEE)
     envelope = seal_version_key(net.cluster[GRANTEE].card.body.data_key, key, binding)
-    Envelopes(owner.folder.vault, partial(write_atomically, mode=0o600)).keep(basis, 1, encode(envelope))
+    envelopes = Envelopes(owner.folder.vault, partial(write_atomically, mode=0o600))
+    envelopes.keep(basis, 1, encode(envelope), version.root)
     await say(net.cluster, OWNER, "access", "seal", Seal(basis, 1, envelope_digest(envelope)))
 
 

@@ -176,7 +176,8 @@ async def test_a_sealed_key_for_another_data_set_does_not_open_and_says_so(tmp_p
         binding = Binding(cluster[OWNER].up.chain, None, "m4/other", 1, request, OrgId(FRIEND))
         wrong = seal_version_key(key, VersionKey(bytes(32), bytes(16), "csv", 1, ()), binding)
         shelf = Envelopes(cluster[HOSTILE].folder.vault, lambda path, content: path.write_bytes(content) and None)
-        await asyncio.to_thread(shelf.keep, request, 1, encode(wrong))
+        root = cluster[HOSTILE].up._vault().records.version("rows").root
+        await asyncio.to_thread(shelf.keep, request, 1, encode(wrong), root)
         await say(cluster, HOSTILE, "access", "seal", Seal(request, 1, envelope_digest(wrong)))
 
         await cluster[FRIEND].up.backend.fetch_data("m4/rows", b"", 0)

@@ -246,7 +246,8 @@ def _read_chunk_list(path: Path) -> tuple[Digest, ...]:
 class Envelopes:
     """Envelopes by grant id (`basis`) and version: those made by this member, or those `received` from others.
 
-    Keeps the newest `ENVELOPES_MAX`. A missing one can be made again, or requested again.
+    Keeps the newest `ENVELOPES_MAX`. A missing one can be made again, or requested again. The owner cannot open
+    its envelopes, so it also stores each under the `root` of the version whose key it has.
     """
 
     def __init__(self, vault: Path, write: WriteFile, *, received: bool = False) -> None:
@@ -254,26 +255,27 @@ class Envelopes:
         self._write = write
         self._files = Lock()
 
-    def keep(self, basis: Digest, version: int, envelope: bytes) -> None:
+    def keep(self, basis: Digest, version: int, envelope: bytes, root: Digest | None = None) -> None:
         """Write or replace an envelope. Raises `OSError`."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._files:
-            self._write(self._path(basis, version), envelope)
+            self._write(self._path(basis, version, root), envelope)
             paths = list(self._folder.iterdir())
             if len(paths) > ENVELOPES_MAX:
                 paths.sort(key=lambda path: path.stat().st_mtime_ns)
                 for path in paths[:-ENVELOPES_MAX]:
                     path.unlink()
 
-    def get(self, basis: Digest, version: int) -> bytes | None:
+    def get(self, basis: Digest, version: int, root: Digest | None = None) -> bytes | None:
         """The envelope; None if there is none. Raises `OSError`."""
-        path = self._path(basis, version)
+        path = self._path(basis, version, root)
         return path.read_bytes() if path.exists() else None
 
     def forget(self, basis: Digest, version: int) -> None:
-        """Delete an envelope. Raises `OSError`."""
+        """Delete a received envelope. Raises `OSError`."""
         with self._files:
             self._path(basis, version).unlink(missing_ok=True)
 
-    def _path(self, basis: Digest, version: int) -> Path:
-        return self._folder / f"{basis.hex()}-{version:08}"
+    def _path(self, basis: Digest, version: int, root: Digest | None = None) -> Path:
+        suffix = "" if root is None else f"-{root.hex()}"
+        return self._folder / f"{basis.hex()}-{version:08}{suffix}"

@@ -31,12 +31,15 @@ class Library:
         self._org = org
         self._vault = vault
         self._copies = copies
-        self._open: OrderedDict[tuple[str, int], StoredVersion] = OrderedDict()
+        self._open: OrderedDict[tuple[str, int, Digest], StoredVersion] = OrderedDict()
         self._lock = Lock()
 
     def find(self, data: str, registered: DataSet) -> StoredVersion | None:
-        """The chunks of a version, or None if this member doesn't have it. Raises `OSError`."""
-        key = (data, registered.number)
+        """The chunks of a version, or None if this member doesn't have it or has retired it. Raises `OSError`."""
+        if self.is_retired(data, registered):
+            return None
+        # A forged ledger can give a number another version's fingerprint.
+        key = (data, registered.number, registered.commitment)
         with self._lock:
             cached = self._open.get(key)
         if cached is not None:
@@ -64,7 +67,9 @@ class Library:
     def forget(self, data: str, number: int) -> None:
         """Evict a version from the cache."""
         with self._lock:
-            self._open.pop((data, number), None)
+            for key in list(self._open):
+                if key[:2] == (data, number):
+                    del self._open[key]
 
     def own(self, data: str, registered: DataSet) -> Version | None:
         """The vault's record of one of this member's versions, found by its fingerprint. Raises `OSError`.

@@ -1,7 +1,8 @@
 """Encrypts (seals) each dataset version's key to its authorized recipients, without involving the operator.
 
 Sealing is level-triggered: the pending keys are on the ledger, so a daemon catches up after downtime. An envelope is
-written to disk before its digest is submitted, and a lost one is sealed again.
+written to disk before its digest is submitted, and a lost one is sealed again. So is one that 0.5.0 or earlier has
+stored, because nothing but the ledger says which version's key it has.
 """
 
 import asyncio
@@ -86,10 +87,11 @@ class Sealing:
         sealed = store.sealed(view(self._state, access.NAME), basis_id, number)
         if sealed is None:
             return None
-        if not await self._is_stored(basis_id, number):
+        version = await self._stored_version(basis_id, number)
+        if version is None:
             # With the key, its recipient could still read a replica of the deleted version.
             return None
-        raw = await asyncio.to_thread(self._envelopes.get, basis_id, number)
+        raw = await asyncio.to_thread(self._envelopes.get, basis_id, number, version.root)
         if raw is not None and is_envelope(raw, sealed.envelope):
             return raw
         if (basis_id, number) not in self._pending_until:
@@ -97,12 +99,12 @@ class Sealing:
             await self._seal(basis_id, number)
         return None
 
-    async def _is_stored(self, basis_id: Digest, number: int) -> bool:
+    async def _stored_version(self, basis_id: Digest, number: int) -> Version | None:
         basis = access.basis(self._state, basis_id)
         registered = basis and sharing.version(view(self._state, sharing.NAME), basis.data, number)
         if not basis or not registered or self._library.is_retired(basis.data, registered):
-            return False
-        return bool(await asyncio.to_thread(self._library.own, basis.data, registered))
+            return None
+        return await asyncio.to_thread(self._library.own, basis.data, registered)
 
     def _is_withheld(self, basis_id: Digest) -> bool:
         basis = access.basis(self._state, basis_id)
@@ -136,7 +138,7 @@ class Sealing:
         content = VersionKey(self._vault().key_of(version), version.id, version.kind, len(version.digests), digests)
         binding = binding_of(self._chain, basis, number)
         envelope = seal_version_key(key, content, binding)
-        self._envelopes.keep(basis.id, number, encode(envelope))
+        self._envelopes.keep(basis.id, number, encode(envelope), version.root)
         return envelope
 
 
