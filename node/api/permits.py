@@ -44,6 +44,9 @@ _EFFECTS: Final = {
     Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: lepton permit confirm {id}",
     Kind.GRANT: BARS_AUTOMATIC,
     Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
+    Kind.OMISSION: "A stop cannot take this consent back: the other owners can still query their tables without you. "
+    "It is permanent on the ledger, and comparing results reveals the sums that you have sent. Ask them to refuse such "
+    "studies. To send no further sums, withdraw from the study.",
 }
 
 

@@ -27,6 +27,18 @@ def rule_set(condition, then=rules.Outcome.ALLOW):
     return rules.RuleSet("door", ("patients",), (), (line,), rules.Otherwise(rules.Outcome.REFUSE, ""))
 
 
+async def upgrade(cluster, org, *, has_trail=True):
+    """Restart from a folder without a journal, as 0.5.0 leaves it."""
+    await cluster.kill(org)
+    folder = cluster[org].folder
+    write_settings(folder.root, Settings(org=org, listen=cluster[org].listen))
+    folder.permits.unlink()
+    folder.format.write_text("lepton folder 1\n")
+    if not has_trail:
+        shutil.rmtree(folder.audit)
+    await cluster.restart(org)
+
+
 class Owner:
     def __init__(self, cluster, forger):
         self.cluster = cluster
@@ -69,15 +81,7 @@ class Owner:
         self.west.up.journal.append(*confirmation(self.shown(), permit))
 
     async def upgrade(self, *, has_trail=True):
-        """Restart from a folder without a journal, as 0.5.0 leaves it."""
-        await self.cluster.kill("west")
-        folder = self.west.folder
-        write_settings(folder.root, Settings(org="west", listen=self.west.listen))
-        folder.permits.unlink()
-        folder.format.write_text("lepton folder 1\n")
-        if not has_trail:
-            shutil.rmtree(folder.audit)
-        await self.cluster.restart("west")
+        await upgrade(self.cluster, "west", has_trail=has_trail)
 
     async def restore(self, journal):
         await self.cluster.kill("west")

@@ -144,7 +144,9 @@ class MemberNode(LedgerNode):
         self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
         records, memory_mb = StudyRecords(self._folder, sealer), self._settings.learning.memory_mb
-        held_out = HeldOutScores(self.org, self.store.state, learner, rows, lambda: self.training.results)
+        held_out = HeldOutScores(
+            self.org, self.store.state, learner, rows, self._job_gate, lambda: self.training.results
+        )
         study_data = StudyData(self.org, self._pending, clock, rows, records, egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
         statistics = partial(Statistics, self.store.state, study_data)

@@ -24,13 +24,15 @@ from node.app.folder.permits.approvals import (
     find_options,
     has_other_terms,
     job_or_study,
+    last_permit,
     name_of,
+    options_of,
     read_selection,
     terms_of,
 )
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.reapprovals import is_unconfirmed
-from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
 from node.app.folder.settings import Folder
@@ -149,7 +151,14 @@ class ApprovedRows:
 
     def _approved(self, id_: Digest) -> Selection | None:
         own = approval_in(job_or_study(self._state, id_), self._org)
-        return None if own is None else read_selection(self._folder, id_, own.data)
+        journal = self._gate.journal.read()
+        if own is not None and (options := find_options(journal, id_, own.data)) is not None:
+            return options.selection
+        # Once something was released, a ledger without the approval must not hide which data it came from.
+        permit = last_permit(journal, id_)
+        if permit is None or not journal.releases(permit.name):
+            return None
+        return options_of(permit).selection
 
     def deleted(self) -> list[Digest]:
         """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
@@ -198,11 +207,15 @@ class ApprovedRows:
         if has_exclusions(self._folder.vault):
             await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
         units = {data: privacy.unit_of(self._state, data) for data in privacy.budgeted(self._state, self._org)}
+        decided = set()
         for budget in self._gate.journal.read().permits(Kind.BUDGET):
             if budget.limit is not None:
                 units[budget.data[0]] = budget.unit
-        budgeted = set(units)
-        if charged := budgeted.intersection(declared):
+                if budget.terms != ADOPTED:
+                    decided.add(budget.data[0])
+        budgeted = set(units).difference(declared)
+        # A budget that only the ledger has set may be forged, so it cannot stand in for another.
+        if charged := decided.intersection(declared):
             # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
             covered = {None, *(units[data] for data in charged)}
             budgeted = {data for data in budgeted if units[data] not in covered}

@@ -41,6 +41,8 @@ class Kind(enum.IntEnum):
     """A query of a kind that its study doesn't list."""
     PROGRAM = 14
     """The SHA-256 of a program."""
+    OMISSION = 15
+    """A study's first version: the other owners may query their tables without this member. Only they enforce it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,7 +124,10 @@ class AllReduce:
         self._models.latest[step.job.id], step.running.write = model, model.write
         self._report.on_result(step.record.training_round, model.state.notes)
         ending = model.state.ending
-        return model.digest if ending is None else FinalState(model.digest, ending is Ending.WITHHELD)
+        if ending is None:
+            return model.digest
+        await self._services.releases.record_result(step.job, step.record.training_round, model.digest)
+        return FinalState(model.digest, ending is Ending.WITHHELD)
 
     def _advance(self, algorithm: Algorithm, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
         state, parts = algorithm.advance_in_parts(base.state, step.record, total, earlier)

@@ -211,6 +211,8 @@ class ChainedSums:
         job, number, model = step.job, step.record.training_round, result.state
         # Only the last state is a model file.
         is_final = await asyncio.to_thread(self.services.store.find_model, job.id, number, model) is not None
+        if is_final:
+            await self.services.releases.record_result(job, number, model)
         return Checkpoint(job.id, number, model, job.sums + result.sums, result.transcript, is_final)
 
 

@@ -51,3 +51,11 @@ class Releases(Protocol):
     async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
         """Before serving or summing any part of this member's committed update. It pays for a private round."""
         ...
+
+    async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
+        """Before reporting an exact job's last state, which this member has computed."""
+        ...
+
+    def has_result(self, job: JobView, result: bytes) -> bool:
+        """Whether this member has approved the job, and has recorded this `result_digest` for it."""
+        ...

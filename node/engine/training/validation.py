@@ -1,7 +1,8 @@
 """Decides which models a `validate` query may name, and scores this member's held-out rows with them.
 
 Freely chosen weights are a free filter, which could isolate a row. So each site checks on the ledger that the model is
-the result of a job that exactly the query's sites trained, from weights that nobody supplied.
+the result of a job that exactly the query's sites trained, from weights that nobody supplied. The ledger may be
+forged, so the site's own journal must have the same result.
 """
 
 import asyncio
@@ -13,6 +14,8 @@ from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.engine.training.consent import Releases
+from node.engine.training.result_digest import contributors_of, result_digest, trainers_of
 from node.engine.training.results import Results
 from node.engine.training.site import Rows
 from node.learning.spec.job import JobSpec
@@ -26,14 +29,17 @@ CONTINUATIONS_MAX: Final = 16
 _ALTERNATIVE: Final = "Each member can score the model on its own rows with `lepton model evaluate`."
 
 
-def validated_job(state: StateReader, query: Validate, sites: Sequence[str]) -> JobView:
-    """The query's training job. Raises `LearnerError` unless these sites may validate its result."""
+def validated_job(state: StateReader, query: Validate, sites: Sequence[str], own: Releases | None = None) -> JobView:
+    """The query's training job. Raises `LearnerError` unless these sites may validate its result.
+
+    Without `own`, it checks only the ledger, which is not enough to read any rows.
+    """
     jobs = view(state, training.CONTRACT)
     job = training.job(jobs, Digest(bytes.fromhex(query.job)))
     if job is None or not (spec := JobSpec.lenient(job.terms.recipe)).is_training or job.exact != spec.family.is_exact:
         raise LearnerError(f"There is no training job {query.job[:16]}. To list the jobs, run: lepton job list")
     target = target_of(JobSpec.parse(job.terms.recipe).recipe)
-    if (why := _why_not(jobs, job, [OrgId(site) for site in sites], CONTINUATIONS_MAX)) is not None:
+    if (why := _why_not(jobs, job, [OrgId(site) for site in sites], own, CONTINUATIONS_MAX)) is not None:
         raise LearnerError(f"Cannot validate job {query.job[:16]}: {why}. {_ALTERNATIVE}")
     if (target, "held-out rows") != (Target(query.task, query.outcome), query.cohort):
         raise LearnerError(f"The query misstates the rows or the outcome of job {query.job[:16]}. Ask it again.")
@@ -44,12 +50,19 @@ class HeldOutScores:
     """Reads the data that this member approved for the training job, not the study's."""
 
     def __init__(
-        self, org: OrgId, state: StateReader, learner: Learner, rows: Rows, results: Callable[[], Results]
+        self,
+        org: OrgId,
+        state: StateReader,
+        learner: Learner,
+        rows: Rows,
+        releases: Releases,
+        results: Callable[[], Results],
     ) -> None:
         self._org = org
         self._state = state
         self._learner = learner
         self._rows = rows
+        self._releases = releases
         self._results = results
         self._frames: dict[Digest, Frame] = {}
         """By query."""
@@ -57,9 +70,9 @@ class HeldOutScores:
         """Two queries about one job would stop each other's process."""
 
     def why_not(self, query: Validate, sites: Sequence[str]) -> str | None:
-        """Why this member may not answer now. The reason follows from the ledger and the time."""
+        """Why this member may not answer now. The reason follows from the ledger, the journal and the time."""
         try:
-            why = self._rows.why_not(validated_job(self._state, query, sites))
+            why = self._rows.why_not(validated_job(self._state, query, sites, self._releases))
         except LearnerError as error:
             return str(error)
         return why and f"It may no longer use the data of job {query.job[:16]}: {why}"
@@ -82,7 +95,7 @@ class HeldOutScores:
             raise LearnerError(why)
         if id_ not in self._frames:
             async with self._lock:
-                frame = await self._score(validated_job(self._state, query, sites))
+                frame = await self._score(validated_job(self._state, query, sites, self._releases))
             self._frames[id_] = frame
         return self._frames[id_]
 
@@ -103,7 +116,7 @@ class HeldOutScores:
         return frame_of(scores.labels, scores.predictions, excluded=training_rows)
 
 
-def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: int) -> str | None:
+def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], own: Releases | None, continuations: int) -> str | None:
     spec = JobSpec.lenient(job.terms.recipe)
     if job.state is not JobState.DONE or job.result is None:
         return "it has not finished successfully"
@@ -115,16 +128,17 @@ def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: in
         return "it held out no rows; train it with held_out = true"
     if job.result.training_round == 0:
         return "its best model is the initial one, from before any training"
-    # Every round of an exact job has all participants.
-    numbers = range(job.result.training_round if job.exact else 1, job.result.training_round + 1)
-    rounds = [training.training_round(jobs, job.id, number) for number in numbers]
-    contributors = [record.candidates for record in rounds if record is not None]
-    trainers = sorted({org for each in contributors for org in each if not job.is_left_out(org)})
+    contributors = contributors_of(jobs, job)
+    trainers = trainers_of(job, contributors)
+    if not set(trainers) <= set(job.terms.participants):
+        return "the ledger names trainers that are not among its participants"
     if trainers != sorted(sites):
         # With a choice of sites, two results would differ by one site's sums.
         return f"it needs a study whose data owners are the members that trained it: {', '.join(trainers)}"
     if len(contributors[-1]) < min(2, len(sites)):
         return "one member alone trained the round that produced its model"
+    if own is not None and not own.has_result(job, result_digest(job.result.training_round, job.result.model, sites)):
+        return "this member's journal lacks the result that the ledger shows"
     if spec.start is None:
         return None
     earlier = (
@@ -134,5 +148,5 @@ def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], continuations: in
     )
     if (origin := min(earlier, key=lambda other: other.proposed, default=None)) is None or not continuations:
         return "it started from weights that its proposer supplied"
-    why = _why_not(jobs, origin, sites, continuations - 1)
+    why = _why_not(jobs, origin, sites, own, continuations - 1)
     return why and f"it continues job {origin.id.hex()[:16]}, which cannot be validated: {why}"

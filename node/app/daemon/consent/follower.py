@@ -9,6 +9,7 @@ from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
 from node.app.folder.permits.endings import ended, missed_withdrawals
+from node.app.folder.permits.job_results import ended_results
 from node.app.folder.permits.reapprovals import completed_studies, settled_attempts
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.spending import missed_releases, missed_totals
@@ -20,7 +21,7 @@ from node.core.permits import Entry, Kind, Name
 from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
-from node.ledger.contracts import access, agreements, privacy, rules
+from node.ledger.contracts import access, agreements, privacy, rules, studies
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import touches
 from node.ledger.system import head
@@ -67,6 +68,9 @@ class LedgerFollower(Capability):
         self._has_gap |= writes is None
         if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME):
             self._follow()
+        elif touches(writes, studies.CONTRACT) and not self._is_restored:
+            # A `validate` query can follow its job's end before the next poll.
+            self._record_results()
         for key, value in () if writes is None or self._is_restored else writes.state:
             if key.startswith(FETCH_PREFIX) and value is not None:
                 self._write(partial(_counted_fetch, key, decode(Fetched, value)))
@@ -89,6 +93,7 @@ class LedgerFollower(Capability):
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
             self._write(settled_attempts)
+            self._record_results()
             self._write(partial(ended, settled_ms=settled_ms))
         if self._is_restored or not self._has_counted:
             self._write(missed_releases)
@@ -96,6 +101,11 @@ class LedgerFollower(Capability):
             self._has_counted = True
         self._has_gap = self._is_restored = False
         self._apply_rules()
+
+    def _record_results(self) -> None:
+        """From the committed state, because another round may close before a pending stop does."""
+        shown = partial(Shown, self._org, self._pending.committed)
+        self._journal.reconcile(lambda journal: ended_results(shown(journal), has_missed_work=self._is_restored))
 
     def _apply_rules(self) -> None:
         journal = self._journal.read()

@@ -14,6 +14,7 @@ from node.app.folder.permits.job_slots import (
     permit_name,
     pin_of,
     pin_slot,
+    result_slot,
     round_cost,
     sent_rounds,
 )
@@ -24,6 +25,7 @@ from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE,
 from node.core.permits import Journal, Kind, Name, Output, Refusal, Release, gate
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.models import LeaveError
+from node.engine.training.result_digest import result_digest
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
@@ -113,6 +115,24 @@ class JobGate:
         if self.sent_root(job, training_round) != root:
             cost = _update_cost(self.gate.journal.read(), job)
             await self._release(job, input_slot(job.id, training_round), root, cost=cost)
+
+    async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
+        def decide(journal: Journal) -> list[Release]:
+            if journal.release(result_slot(job.id)) is not None:
+                return []
+            result = result_digest(training_round, model, job.terms.participants)
+            return [Release(permit_name(job), result_slot(job.id), result)]
+
+        if job.study is None:
+            await asyncio.to_thread(self.gate.journal.reconcile, decide)
+
+    def has_result(self, job: JobView, result: bytes) -> bool:
+        journal = self.gate.journal.read()
+        permit = journal.last(Name.of(Kind.JOB, job.id))
+        recorded = journal.release(result_slot(job.id))
+        if permit is None or recorded is None:
+            return False
+        return permit.terms == terms_of(job) and recorded.digest == result
 
     def _require_covered(self, query: JobView, id_: Digest) -> None:
         """The ledger's claim that this member has approved a query counts for nothing."""

@@ -22,6 +22,7 @@ _CONSENTS: Final = {
     "replicas": ("replicate",),
     "rules": ("deploy", "upgrade"),
     "sharing": ("authorize",),
+    "studies": ("allow-without",),
     "tasks": ("propose",),
 }
 
@@ -63,6 +64,10 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
             yield from _rule(after, call)
         case sharing.Register():
             yield from _described_rules(after, f"{after.org}/{call.name}")
+        case studies.AllowWithout():
+            study = studies.study(view(after.state, studies.CONTRACT), call.study)
+            assert study is not None, "the call was accepted"
+            yield after.omission(study)
         case tasks.Propose():
             yield after.task(id_, call)
         case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms():

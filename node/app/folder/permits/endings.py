@@ -1,9 +1,10 @@
 """Turns what has ended on the ledger into stops, so that no later state can revive it."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
-from node.app.folder.permits.shown import RuleOptions, Shown, id_in
+from node.app.folder.permits.shown import ADOPTED, RuleOptions, Shown, id_in
 from node.app.folder.permits.stops import barred, new_stops, stops_of, tightened
 from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode, encode
@@ -34,7 +35,8 @@ def ended(shown: Shown, settled_ms: int) -> Iterator[Entry]:
     for data in privacy.budgeted(shown.state, shown.org):
         own = journal.last(Name.of(Kind.BUDGET, data))
         if own is None or own.time_ms <= settled_ms:
-            yield from tightened(journal, shown.budget(data), "the ledger shows a lower limit")
+            budget = replace(shown.budget(data), terms=ADOPTED)
+            yield from tightened(journal, budget, "the ledger shows a lower limit")
 
 
 def missed_withdrawals(shown: Shown) -> Iterator[Entry]:

@@ -40,6 +40,11 @@ def end_slot(id_: Digest) -> str:
     return f"job {id_.hex()} ended"
 
 
+def result_slot(id_: Digest) -> str:
+    """For the one result of a training job that may be validated. Its digest is empty if there is none."""
+    return f"job {id_.hex()} result"
+
+
 def sent_rounds(journal: Journal, job: JobView) -> int:
     """In how many rounds this member has released an update."""
     numbers = range(1, job.terms.rounds + 1)

@@ -21,7 +21,7 @@ UNREADABLE: Final = (
     "cannot tell what waits for confirmation, because the ledger is damaged or forged; nothing unconfirmed takes "
     "effect. Check it with: lepton chain verify"
 )
-_LOCAL_BARS: Final = (Kind.MEMBER, Kind.AUTOMATIC)
+_LOCAL_BARS: Final = (Kind.MEMBER, Kind.AUTOMATIC, Kind.OMISSION)
 """The ledger never learns of their stops, so it goes on showing them."""
 _STOPPED_TOGETHER: Final = (Kind.JOB, Kind.QUERY, Kind.PROPOSAL)
 

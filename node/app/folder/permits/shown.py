@@ -5,15 +5,20 @@ These are claims. One counts only once it is in the journal.
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
-from node.ledger.contracts import access, agreements, membership, privacy, replicas, rules, sharing, tasks
+from node.ledger.contracts import access, agreements, membership, privacy, replicas, rules, sharing, studies, tasks
 from node.ledger.contracts.access.rule_decisions import data_facts
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies.store import consents
 from node.ledger.state import Readable
 from node.ledger.system import head
+
+ADOPTED: Final = b"adopted from the ledger"
+"""The terms of a budget that none of this member's people has set or confirmed. It only restricts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +107,19 @@ class Shown:
         owners = filter(None, (data_owner(source.data) for source in terms.sources))
         recipients = self.journal.recipients(set(owners) - {self.org})
         return Permit(Name.of(Kind.TASK, id_), terms.name, encode(terms), tuple(data), recipients)
+
+    def omission(self, study: studies.StudyView) -> Permit:
+        """Its id differs from the study's, so that either can be stopped alone."""
+        title = f"queries on the other owners' tables of study {study.origin.hex()[:8]}, without this member"
+        return Permit(Name.of(Kind.OMISSION, "study", study.origin), title)
+
+    def omissions(self) -> Iterator[Permit]:
+        """Those of `allow-without`. Approving an exact or private study implies the same, under the study's permit."""
+        entries = view(self.state, studies.CONTRACT)
+        by_origin = {study.origin: study for study in studies.studies_of(entries, self.org)}
+        for origin, study in by_origin.items():
+            if self.org in consents(entries, origin):
+                yield self.omission(study)
 
     def granted_requests(self) -> list[access.Basis]:
         """The valid grants of requests for this member's data, oldest first."""

@@ -15,7 +15,7 @@ from node.ledger.contracts import access, privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 
-_OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM)
+_OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
 
 
 def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal) -> None:

@@ -1,6 +1,6 @@
 """Finds the consent in this member's name, and the keys, that the ledger shows but the journal lacks.
 
-None of it has any effect until an approver confirms it.
+None of it lets anything leave this member until an approver confirms it.
 """
 
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from node.app.folder.permits.access_rules import GRANTS, counted, is_admitted, r
 from node.app.folder.permits.job_permits import proposals
 from node.app.folder.permits.pins import is_accepted, pin_of, signed_cards
 from node.app.folder.permits.reapprovals import unconfirmed_approvals
-from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.withdrawals import grants_nothing
 from node.base.codec import decode
 from node.core.permits import Entry, Kind, Permit
@@ -22,10 +22,11 @@ def unconfirmed(shown: Shown) -> list[Permit]:
     granting = [rule for rule in shown.rules() if not grants_nothing(decode(rules.RuleSet, rule.terms))]
     claimed = [*shown.agreements(), *granting, *shown.grants(), *shown.keys(), *shown.replicas(), *shown.tasks()]
     claimed += proposals(shown)
+    claimed += shown.omissions()
     missing = [permit for permit in claimed if _is_missing(shown, permit)]
     return [
         *_replaced_keys(shown),
-        *_looser_budgets(shown),
+        *_budgets(shown),
         *_not_admitted(shown),
         *missing,
         *unconfirmed_approvals(shown),
@@ -55,7 +56,8 @@ def _replaced_keys(shown: Shown) -> Iterator[Permit]:
             yield pin_of(card)
 
 
-def _looser_budgets(shown: Shown) -> Iterator[Permit]:
+def _budgets(shown: Shown) -> Iterator[Permit]:
+    """Those that are looser than the journal's, or that it has only adopted. Rejecting one lowers it to 0."""
     for own in shown.journal.permits(Kind.BUDGET):
         data = own.data[0]
         if own.limit is None or sharing.data_set(view(shown.state, sharing.NAME), data) is None:
@@ -63,7 +65,8 @@ def _looser_budgets(shown: Shown) -> Iterator[Permit]:
         claimed = shown.budget(data)
         # The ledger accepts no limit below these.
         lowest = max(own.limit, privacy.spent(shown.state, data), 1)
-        if claimed.limit is None or claimed.limit > lowest or claimed.unit != own.unit:
+        is_undecided = own.terms == ADOPTED and own.limit > 0
+        if is_undecided or claimed.limit is None or claimed.limit > lowest or claimed.unit != own.unit:
             yield claimed
 
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.evidence import Evidence
+from node.app.folder.permits.job_results import imported_results
 from node.app.folder.permits.pins import new_pins, signed_cards
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown, id_in
@@ -64,6 +65,7 @@ def _sharing(folder: Folder, shown: Shown) -> Iterator[Entry]:
         if evidence.shows_rule(versions := list(group)):
             yield from versions
     yield from shown.replicas()
+    yield from shown.omissions()
 
 
 def _tasks(folder: Folder, shown: Shown) -> Iterator[Entry]:
@@ -97,5 +99,6 @@ _IMPORTERS: Final[tuple[Importer, ...]] = (
     imported_approvals,
     imported_programs,
     imported_spending,
+    imported_results,
     _withdrawals,
 )

@@ -7,9 +7,12 @@ from dataclasses import replace
 import pytest
 
 from node.analytics.spec.validation import Validate
+from node.app.folder.permits.job_results import ended_results
+from node.app.folder.permits.shown import Shown
 from node.engine.training.validation import HeldOutScores, validated_job
 from node.ledger.contracts.training import Leave, Phase
 from node.ml.ports import LearnerError, RowScores
+from tests.tools.job_consent import job_gate
 from tests.tools.start_world import START, StartLearner, StartWorld
 
 pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
@@ -165,7 +168,11 @@ async def test_a_model_that_one_member_finished_alone_is_rejected(tmp_path):
 async def test_scores_come_from_the_jobs_own_data_while_its_permission_lasts(tmp_path):
     async with world_with(tmp_path) as world:
         model, member = await train(world), world.members["m0"]
-        scores = HeldOutScores("m0", member.state, member.learner, member.rows, lambda: member.engine.results)
+        member.journal.update(
+            lambda journal: ended_results(Shown("m0", world.bench.state, journal), has_missed_work=False)
+        )
+        gate = job_gate("m0", member.journal, member.state, None, member.egress)
+        scores = HeldOutScores("m0", member.state, member.learner, member.rows, gate, lambda: member.engine.results)
 
         frame = await scores.frame(bytes(32), query_for(world), world.orgs)
         member.rows.refusal = "the grant has expired"
