@@ -233,7 +233,7 @@ class Permits:
     async def _queue(self, withdrawal: Withdrawal) -> None:
         """Not through the daemon, which would take the ledger's lowest limit for a raise of the stopped budget."""
         try:
-            await self._session.store_withdrawal(withdrawal)
+            await self._session.store_withdrawal(withdrawal, has_stop=True)
         except MALFORMED:
             withdraw(self._folder, self._session.settings.org_id, MemoryState(), withdrawal)
 

@@ -148,8 +148,11 @@ class Session:
             outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
 
-    async def store_withdrawal(self, withdrawal: Withdrawal) -> None:
-        """Put a withdrawal into force without the daemon, and then record it. Raises `OSError`."""
+    async def store_withdrawal(self, withdrawal: Withdrawal, *, has_stop: bool = False) -> None:
+        """Put a withdrawal into force without the daemon, and then record it. Raises `OSError`.
+
+        `has_stop` says that the caller has just written the stop, so that it is not repeated.
+        """
         # Imported lazily: they load every contract.
         from node.app.daemon.decisions.calls import drop_taken_back
         from node.app.folder.audit_facts import Facts
@@ -164,7 +167,7 @@ class Session:
                 state = stack.enter_context(stored_ledger(folder))
             except OSError:
                 state = MemoryState()
-            withdraw(folder, org, state, withdrawal)
+            withdraw(folder, org, state, withdrawal, repeats=not has_stop)
             drop_taken_back(FirstApprovals(folder), withdrawal)
             event, fields = Facts(org, folder, state).call(withdrawal.contract, withdrawal.method, withdrawal.payload)
         await self.record(event, **fields, note="stored for the daemon to send")

@@ -229,6 +229,7 @@ class MemberNode(LedgerNode):
             ),
             self.training.results,
             self._sign_off,
+            lambda work: self._decisions.approving(work),
             lambda *call: self._decisions.submit_approved(*call),
             self._report.with_stop,
             partial(read_study_options, self.journal, self._keys),
@@ -241,6 +242,7 @@ class MemberNode(LedgerNode):
         router = Router(read_proxy(self._folder.root, self._settings.network))
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [
+            self._seen,
             ExclusionWatch(self.org, self._folder, self.store.state, self._vault),
             self._follower,
             withdrawals,
@@ -299,7 +301,7 @@ class MemberNode(LedgerNode):
             why = "the member was restored, or no longer needs two people"
             self._sign_off.first_approvals.drop(lambda _: True, why, by_daemon=True)
         self._decisions = DecisionGate(
-            self.org, self._pending, self.journal, self._sign_off, self._transactions, withdrawals
+            self.org, self._pending, self.journal, self._sign_off, self._transactions, withdrawals, self._seen
         )
         return self._decisions
 

@@ -231,10 +231,11 @@ class Backend:
         job = self._require_job(view(self._store.state, "training"), job_id)
         self._approvals.require_proposed(job)
         try:
-            if data_set:
-                prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
-            else:
-                prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+            with self._gate.approving(job):
+                if data_set:
+                    prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
+                else:
+                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:

@@ -13,6 +13,7 @@ from node.app.daemon.auditor import Auditor
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.pinned_keys import PinnedKeys
 from node.app.daemon.consent.recorder import Recorder
+from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.key_reload import Renewal
@@ -146,7 +147,8 @@ class LedgerNode(ABC):
         # The oldest data key, so that the digests of releases outlast a rotation.
         self.gate = Gate(self.org, self.journal, clock, self._pinned.shown_key, secret=self._keys.data[-1])
         self._pending = PendingState(self.org, self.chain, self.store.state, WithdrawalFiles(self._folder))
-        self._recorder = Recorder(self.org, self._folder, self._pending, clock)
+        self._seen = SeenTerms(self._folder, self.store.state)
+        self._recorder = Recorder(self.org, self._folder, self._pending, clock, self._seen)
         members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root), self._pinned)
         replica = Replica(
             org=self.org,

@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.first_approvals import SERVER, Decision, FirstApproval, FirstApprovals, Proposers
+from node.app.folder.permits.in_progress import OVERTAKEN, later_stops
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, Users
 from node.operator import AWAITS_SECOND, OperatorRefusal, Outcome
@@ -81,6 +82,8 @@ class SignOff:
         """
         try:
             self.require_not_proposer(decision.subject)
+            if any(stop.name.subject == decision.subject for stop in later_stops()):
+                raise OperatorRefusal(OVERTAKEN)
             first = self.first_approvals.get(decision)
             is_same = first is not None and first.decision.id == decision.id
             if REMARKS.get().confirms not in ("", decision.id if is_same else ""):

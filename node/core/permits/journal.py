@@ -19,6 +19,7 @@ class Journal:
         self.length = 0
         self._permits: dict[Name, Permit] = {}
         self._stops: dict[Name, Stop] = {}
+        self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
         self._releases: dict[str, Release] = {}
         self._totals = Counter[str]()
@@ -34,6 +35,7 @@ class Journal:
                 self._history.setdefault(entry.name, []).append(entry)
             case Stop():
                 self._apply_stop(entry)
+                self._positions.append((self.length, entry))
                 self._history.setdefault(entry.name, []).append(entry)
             case Release():
                 self._releases[entry.slot] = entry
@@ -58,6 +60,10 @@ class Journal:
     def stops(self) -> list[Stop]:
         """Those of all names, including names that never had a permit."""
         return list(self._stops.values())
+
+    def stops_since(self, length: int) -> list[Stop]:
+        """All stops that were added since the journal had this length, whatever has followed them."""
+        return [stop for position, stop in list(self._positions) if position >= length]
 
     def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
         """The permits of these kinds, or of all, in the order in which their names were first permitted."""

@@ -7,6 +7,7 @@ from typing import Final
 from node.app.daemon.studies.checks import why_outside_study
 from node.app.folder.permits.approvals import terms_of
 from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_permits import job_use, query_permit, why_not_job
 from node.app.folder.permits.job_slots import (
     commitment_slot,
@@ -22,7 +23,7 @@ from node.app.folder.permits.shown import Shown
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
-from node.core.permits import Journal, Kind, Name, Output, Refusal, Release, gate
+from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
 from node.engine.training.egress import EgressPolicy
 from node.engine.training.models import LeaveError
 from node.engine.training.result_digest import result_digest
@@ -64,8 +65,14 @@ class JobGate:
         return decision if isinstance(decision, Refusal) else None
 
     def permit_query(self, query: JobView) -> None:
-        """Record a person's approval. It blocks, so that no refusal is overtaken by it. Raises `OSError`."""
-        self.gate.journal.update(lambda journal: [query_permit(Shown(self.gate.org, self.state, journal), query)])
+        """Record a person's approval. Blocking; raises `OperatorRefusal` or `OSError`."""
+
+        def decide(journal: Journal) -> list[Permit]:
+            permit = query_permit(Shown(self.gate.org, self.state, journal), query)
+            require_not_stopped(journal, permit, later_stops())
+            return [permit]
+
+        self.gate.journal.update(decide)
 
     def awaits_approval(self, job: JobView) -> bool:
         return job.study is None and self.why_not(job) is Refusal.NO_PERMIT

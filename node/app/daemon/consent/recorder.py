@@ -5,10 +5,13 @@ Every way to submit a transaction passes here. A transaction that others made in
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from node.app.daemon.consent.methods import why_not_signed
 from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.folder.permits.consents import may_consent, permits_of
+from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.stops import requested_budget, stops_of, withdraw
 from node.app.folder.permits.store import journal_of
@@ -16,11 +19,12 @@ from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, withdrawal_of
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
-from node.core.permits import Entry, Journal, gate
+from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.overlay import Overlay
 from node.ledger.system import later_ms
+from node.operator import OperatorRefusal
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +35,7 @@ class Recorder:
     folder: Folder
     pending: PendingState
     clock: Clock
+    seen: SeenTerms
 
     def record(self, bodies: Sequence[TransactionBody]) -> None:
         """Raises `SubmissionRefused` if the journal forbids a call, or cannot be written."""
@@ -38,6 +43,8 @@ class Recorder:
             self._record(bodies)
         except OSError as error:
             raise SubmissionRefused("no-journal", f"nothing was sent: {error}") from error
+        except OperatorRefusal as refusal:
+            raise SubmissionRefused("not-approved", str(refusal)) from refusal
 
     def withdraw(self, withdrawal: Withdrawal) -> None:
         """Put a withdrawal into force, and queue it. A budget may also be higher than before. Raises `OSError`."""
@@ -65,6 +72,7 @@ class Recorder:
             return
         # A call that the ledger would reject is a mistake, and permits nothing. It may depend on earlier ones.
         state = Overlay(self.pending.committed)
+        own_stops: set[Name] = set()
         for body in bodies:
             transaction = Transaction(body, Signature(bytes(64)))
             is_accepted = self.pending.run(state, transaction)
@@ -79,7 +87,17 @@ class Recorder:
                 call = payload_of(body.contract, body.method, body.payload)
                 entries = list(permits_of(Shown(self.org, state, journal), transaction.id, call))
             if entries:
-                file.append(*map(self._dated, entries))
+                file.update(partial(self._checked, entries, own_stops))
+                own_stops.update(entry.name for entry in entries if isinstance(entry, Stop))
+
+    def _checked(self, entries: Sequence[Entry], own_stops: set[Name], journal: Journal) -> list[Entry]:
+        """`own_stops` are those of the batch's earlier calls, which a later one may undo. Raises `OperatorRefusal`."""
+        stops = [stop for stop in later_stops() if stop.name not in own_stops]
+        for permit in (entry for entry in entries if isinstance(entry, Permit)):
+            require_not_stopped(journal, permit, stops)
+            if permit.name.kind in (Kind.GRANT, Kind.AGREEMENT):
+                self.seen.require(permit.name, permit.terms)
+        return [self._dated(entry) for entry in entries]
 
     def _is_relevant(self, journal: Journal, body: TransactionBody) -> bool:
         withdrawal = withdrawal_of(body.contract, body.method, body.payload)

@@ -2,13 +2,17 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
 from node.app.daemon.consent.delivery import Withdrawals
+from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.daemon.decisions.calls import decision_of, drop_taken_back, is_open
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
+from node.app.folder.permits.approvals import name_of, terms_of
+from node.app.folder.permits.in_progress import approving
 from node.app.folder.permits.reapprovals import is_unconfirmed
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import JournalFile
@@ -16,8 +20,11 @@ from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
 from node.app.folder.withdrawals import withdrawal_of
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import JobView
 from node.operator import OperatorRefusal, Outcome
 from node.operator.actor import caller
 
@@ -34,11 +41,17 @@ class DecisionGate(Capability):
     sign_off: SignOff
     transactions: Transactions
     withdrawals: Withdrawals
+    seen: SeenTerms
 
     def status(self) -> Mapping[str, Any]:
         waiting = self.sign_off.first_approvals.all() if self.sign_off.needs_two else []
         listed = [_summary(first) for first in waiting if self._is_open(first.decision)]
         return {"approvers": 2 if self.sign_off.needs_two else 1, "first_approvals": listed}
+
+    def approving(self, work: JobView | StudyView) -> AbstractContextManager[None]:
+        """Begin the approval of a job, study or query. Its permit must be made from this view, within the block."""
+        self.seen.require(name_of(work), terms_of(work))
+        return approving(self.journal)
 
     async def submit(self, contract: str, method: str, payload: bytes, wait_s: float | None) -> Outcome:
         """Sign and send any transaction; with `wait_s`, wait for its block."""
@@ -47,7 +60,8 @@ class DecisionGate(Capability):
         if (withdrawal := withdrawal_of(contract, method, payload)) is not None:
             return await self.withdrawals.submit(withdrawal, wait_s)
         if not _is_proposal(contract, method):
-            return await self.transactions.submit(contract, method, payload, wait_s)
+            with approving(self.journal):
+                return await self.transactions.submit(contract, method, payload, wait_s)
         # A caller that hangs up must not leave a proposal without its proposer.
         outcome = await asyncio.shield(self._propose(contract, method, payload))
         id_ = Digest(outcome.transaction)
@@ -62,7 +76,8 @@ class DecisionGate(Capability):
             except OperatorRefusal as refusal:
                 held.append(Outcome(b"", False, 0, False, "not-approved", str(refusal)))
         free = [call for call, outcome in zip(calls, held, strict=True) if outcome is None]
-        sent = iter(await asyncio.shield(self._send_many(free)) if free else ())
+        with approving(self.journal):
+            sent = iter(await asyncio.shield(self._send_many(free)) if free else ())
         return [outcome or next(sent) for outcome in held]
 
     async def submit_approved(self, subject: bytes, contract: str, method: str, payload: bytes) -> Outcome:
@@ -80,6 +95,8 @@ class DecisionGate(Capability):
             approvals.drop(lambda first: not self._is_open(first.decision), "it has ended", by_daemon=True)
             if self.sign_off.needs_two and not self._is_open(decision):
                 raise OperatorRefusal(f"{decision.title} does not wait for this member's approval")
+            if decision.kind in ("grant", "agreement"):
+                self.seen.require(Name(Kind[decision.kind.upper()], decision.subject))
             try:
                 self.sign_off.require(decision)
             except AwaitsSecond as first:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 
 from node.analytics.errors import AnalyticsError
@@ -45,6 +46,8 @@ class StudyCalls:
     agent: QueryAgent
     results: Results
     sign_off: SignOff
+    approving: Callable[[JobView | StudyView], AbstractContextManager[None]]
+    """`DecisionGate.approving`."""
     submit: Callable[[bytes, str, str, bytes], Awaitable[Outcome]]
     """`DecisionGate.submit_approved`."""
     with_stop: Callable[[StudySummary], StudySummary]
@@ -60,7 +63,8 @@ class StudyCalls:
         }
 
     async def review(self, study: bytes, options: StudyOptions) -> StudyReview:
-        found = await self._begin_review(study, options)
+        found = self._study(study.hex())
+        await self._begin_review(found, options)
         try:
             if self.data.is_paused(found):
                 return await self.resumptions.run(found, options, None)
@@ -69,7 +73,12 @@ class StudyCalls:
             self.agent.wake()
 
     async def approve(self, study: bytes, options: StudyOptions) -> Outcome:
-        found = await self._begin_review(study, options)
+        found = self._study(study.hex())
+        with self.approving(found):
+            return await self._approve(found, options)
+
+    async def _approve(self, found: StudyView, options: StudyOptions) -> Outcome:
+        await self._begin_review(found, options)
         try:
             if self.data.is_paused(found):
                 review = await self.resumptions.run(found, options, self.sign_off)
@@ -88,14 +97,16 @@ class StudyCalls:
                 return outcome
         return replace(await self.submit(found.id, studies.CONTRACT, "approve", encode(approve)), notes=notes)
 
-    async def _begin_review(self, study: bytes, options: StudyOptions) -> StudyView:
-        found = self._study(study.hex())
+    async def _begin_review(self, study: StudyView, options: StudyOptions) -> None:
         data_set, _, _version = options.data_set.partition("@")
-        await asyncio.to_thread(self.sign_off.begin_review, "study", found.id.hex(), data_set or options.data)
-        return found
+        await asyncio.to_thread(self.sign_off.begin_review, "study", study.id.hex(), data_set or options.data)
 
     async def approve_query(self, query: bytes) -> Outcome:
         study, job = self._query(query.hex())
+        with self.approving(job):
+            return await self._approve_query(study, job)
+
+    async def _approve_query(self, study: StudyView, job: JobView) -> Outcome:
         if not is_awaited(job, self.org):
             state = query_summary(self.state, study, job, self.org)["state"]
             raise OperatorRefusal(f"the query does not wait for this member's approval; it is {state}")

@@ -8,6 +8,7 @@ from typing import Final
 
 from node.analytics.errors import AnalyticsError
 from node.app.folder.commitments import FileCommitment
+from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet, Selection, data_sets_of, fingerprint_of
 from node.app.folder.settings import Folder
@@ -153,7 +154,10 @@ def with_options(permit: Permit, options: ApprovalOptions) -> Permit:
 def keep_approval(
     folder: Folder, org: OrgId, shown: JobView | StudyView, selection: Selection, choices: bytes = b""
 ) -> None:
-    """Write the permit of an approval that has all its approvers. Blocking; raises `LearnerError`, `OSError`."""
+    """Write the permit of an approval that has all its approvers.
+
+    Blocking. Raises `LearnerError`, `OperatorRefusal` or `OSError`.
+    """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
     options = ApprovalOptions(selection, fingerprint, choices, is_settled=own is not None)
@@ -161,7 +165,9 @@ def keep_approval(
     def decide(journal: Journal) -> list[Permit]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
-        return [approval_permit(journal, org, shown, options)]
+        permit = approval_permit(journal, org, shown, options)
+        require_not_stopped(journal, permit, later_stops())
+        return [permit]
 
     journal_of(folder).update(decide)
 

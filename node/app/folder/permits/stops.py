@@ -18,24 +18,28 @@ from node.ledger.state import Readable
 _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
 
 
-def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal) -> None:
+def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal, *, repeats: bool = True) -> None:
     """Put a withdrawal into force, and queue it for the ledger. It needs no daemon. Raises `OSError`."""
     try:
-        journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal))
+        journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal, repeats=repeats))
     finally:
         # If the journal is damaged, its replacement takes the stop from the ledger.
         WithdrawalFiles(folder).add(withdrawal)
 
 
-def stops_of(shown: Shown, withdrawal: Withdrawal) -> list[Stop | Permit]:
-    """The entries for a withdrawal. They only restrict: the one permit among them can be a first budget."""
+def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> list[Stop | Permit]:
+    """The entries for a withdrawal. They only restrict: the one permit among them can be a first budget.
+
+    With `repeats`, stopped names get another stop, which ends any new approval of them that is in progress.
+    """
     call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
     if isinstance(call, privacy.SetBudget | privacy.SetPersonBudget):
         return list(tightened(shown.journal, requested_budget(shown, call), withdrawal.title))
     reason = getattr(call, "why", "") or withdrawal.title
     if (withdrawal.contract, withdrawal.method) == ("training", "stop"):
         return [Stop(Name.of(Kind.JOB, call.job), reason, keeps_results=True)]
-    return list(new_stops(shown.journal, _names(shown, withdrawal, call), reason))
+    names = dict.fromkeys(_names(shown, withdrawal, call))
+    return [Stop(name, reason) for name in names if repeats or shown.journal.stop(name) is None]
 
 
 def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop]:

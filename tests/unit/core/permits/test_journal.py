@@ -20,6 +20,12 @@ def test_stopped_budget_is_zero():
     assert Journal([BUDGET, Stop(BUDGET.name)]).budget(DATA).limit == 0
 
 
+def test_stops_since_a_length_include_those_that_a_permit_has_replaced():
+    later = Stop(JOB.name, "later")
+
+    assert Journal([JOB, Stop(JOB.name), later, JOB]).stops_since(2) == [later]
+
+
 def test_stop_creates_no_permit():
     assert Journal([Stop(JOB.name, limit=5), Stop(JOB.name, keeps_results=True)]).last(JOB.name) is None
 

@@ -1,0 +1,131 @@
+"""Remembers all terms that the ledger has shown for each request, agreement, job, query and study.
+
+People approve an id, after they have read its terms at some earlier time. If the id has only ever had one set of terms,
+those are what they read. The first terms alone would not do, because a ledger can show others and then change back.
+"""
+
+import os
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from node.app.folder.permits.approvals import terms_of
+from node.app.folder.permits.overview import MALFORMED
+from node.app.folder.permits.shown import id_in
+from node.app.folder.settings import Folder
+from node.base.codec import encode
+from node.base.crypto import digest
+from node.base.ports import StateReader, Writes
+from node.base.types import Height
+from node.core.permits import Kind, Name
+from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
+from node.edge.storage.files import sync_folder
+from node.engine.capability import Capability
+from node.ledger import protocol
+from node.ledger.contracts import access, agreements, studies, training
+from node.ledger.contracts.contract import Rejected, view
+from node.operator import OperatorRefusal
+
+CHANGED: Final = (
+    "nothing was approved, because the ledger has shown different terms under this id, so a quorum may have forged its "
+    "state. Refuse it, compare your ledger with those of members that you trust, and ask for a new proposal"
+)
+_KINDS: Final = {b"access": Kind.GRANT, b"agreements": Kind.AGREEMENT, b"studies": Kind.STUDY, b"training": Kind.JOB}
+"""By contract. A query is a job here, because only its terms say which it is."""
+_RECORDS: Final = (b"access/request/", b"agreements/agreement/", b"studies/study/", b"training/proposed/")
+_KEY: Final = re.compile(rb"([a-z]+)/[a-z-]+/([0-9a-f]{64})")
+_LINE: Final = re.compile(rb"([0-9a-f]{64}) ([0-9a-f]{64})\n")
+
+
+class SeenTerms(Capability):
+    """Appends to `DIR/decisions/terms`. Each line has the digest of a name, and that of its terms."""
+
+    def __init__(self, folder: Folder, state: StateReader) -> None:
+        """Raises `OSError`."""
+        self._path = folder.decisions / "terms"
+        self._state = state
+        self._seen: dict[str, set[str]] = {}
+        self._unsaved: list[str] = []
+        self._protocol = protocol.in_force(state)
+        with suppress(FileNotFoundError):
+            for key, terms in _LINE.findall(self._path.read_bytes()):
+                self._seen.setdefault(key.decode(), set()).add(terms.decode())
+        self.on_block(Height(0), None)
+
+    def on_block(self, height: Height, writes: Writes | None) -> None:
+        # The protocol version decides which entries belong to the terms.
+        version = protocol.in_force(self._state)
+        if writes is None or version != self._protocol:
+            keys = [key for prefix in _RECORDS for key, _ in self._state.scan(prefix)]
+        else:
+            keys = [key for key, _ in writes.state]
+        self._protocol = version
+        for name in _names_in(keys):
+            self._note(name, self._shown(name))
+        self._save()
+
+    def require(self, name: Name, terms: bytes | None = None) -> None:
+        """Raises `OperatorRefusal` unless the name never had other terms than these, by default the ledger's."""
+        self._note(name, terms or self._shown(name))
+        try:
+            self._save()
+        except OSError as error:
+            raise OperatorRefusal(f"cannot record the terms of the approval: {error}") from error
+        if len(self._seen.get(_key_of(name), ())) > 1:
+            raise OperatorRefusal(CHANGED)
+
+    def _shown(self, name: Name) -> bytes | None:
+        try:
+            return _terms_in(self._state, name)
+        except (*MALFORMED, Rejected):
+            return b"malformed"
+
+    def _note(self, name: Name, terms: bytes | None) -> None:
+        if terms is None:
+            return
+        key = _key_of(name)
+        seen = self._seen.setdefault(key, set())
+        value = digest("lepton/seen/terms", terms).hex()
+        # Two prove a forgery, so more would only fill the disk.
+        if value not in seen and len(seen) < 2:
+            seen.add(value)
+            self._unsaved.append(f"{key} {value}\n")
+
+    def _save(self) -> None:
+        if not self._unsaved:
+            return
+        if not self._path.exists():
+            make_private_folder(self._path.parent)
+            sync_folder(self._path.parent.parent)
+            write_atomically(self._path, b"", mode=PRIVATE_MODE)
+        with self._path.open("ab") as file:
+            file.write("".join(self._unsaved).encode())
+            file.flush()
+            os.fsync(file.fileno())
+        self._unsaved.clear()
+
+
+def _names_in(keys: Iterable[bytes]) -> set[Name]:
+    matches = filter(None, map(_KEY.fullmatch, keys))
+    return {Name(_KINDS[match[1]], match[2].decode()) for match in matches if match[1] in _KINDS}
+
+
+def _key_of(name: Name) -> str:
+    return digest("lepton/seen/name", encode(name)).hex()
+
+
+def _terms_in(state: StateReader, name: Name) -> bytes | None:
+    """As the name's permit would have them; None without a record."""
+    id_ = id_in(name.subject)
+    if name.kind is Kind.GRANT:
+        basis = access.basis(state, id_)
+        return None if basis is None else encode(basis)
+    if name.kind is Kind.AGREEMENT:
+        agreement = agreements.agreement(view(state, agreements.NAME), id_)
+        return None if agreement is None else encode(agreement.terms)
+    if name.kind is Kind.STUDY:
+        study = studies.study(view(state, studies.CONTRACT), id_)
+        return None if study is None else terms_of(study)
+    job = training.job(view(state, training.CONTRACT), id_)
+    return None if job is None else terms_of(job)
