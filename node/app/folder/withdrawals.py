@@ -32,7 +32,7 @@ _ROUND = "The others can still finish a round that already has this member's upd
 _SUMS = "The others can still finish a query that already has this member's last sums, and they keep earlier results."
 _REPLICAS = "Members that store a replica still serve it to a recipient that has the key. Nothing sent is recalled."
 _AMENDED = "A version that it amends stays active, unless all owners have already approved the amendment."
-_BUDGET = "A training round to which this member has already committed an update can still finish."
+_BUDGET = "A training round that already has this member's update can still finish."
 _KINDS: Final = {
     ("access", "cancel"): _Kind("cancellation of request {request}", _BUDGET),
     ("access", "refuse"): _Kind("refusal of request {request}"),
