@@ -68,7 +68,7 @@ class World(Cluster):
     def client(self):
         """The owner's Python client, for the commands that need no daemon."""
         write_settings(self.owner.folder.root, Settings(org=OWNER, listen=self.owner.listen))
-        return Member(self.owner.folder.root)
+        return Member(self.owner.folder.root, say=self.log)
 
     async def until(self, holds, timeout_s=WAIT_S):
         """A capability may fail on an inconsistent state, but a daemon must survive it."""
