@@ -61,6 +61,17 @@ async def test_planted_fetch_gets_only_the_data_set_and_recipient_of_its_grant(n
     assert await net.refusal(grant, "south", PUBLIC) == Refusal.OTHER_RECIPIENT.value
 
 
+@pytest.mark.parametrize(("data", "org"), [(PUBLIC, "north"), (DATA, "south")])
+async def test_confirmed_grant_that_reuses_anothers_id_does_not_get_its_stored_key(net, data, org):
+    grant = await net.grant()
+    await fetched(net.cluster["north"], DATA)
+    await net.forger.change(f"access/request/{grant.hex()}", Request, data=data, requester=org)
+
+    net.confirm(Kind.GRANT)
+
+    assert "has not yet encrypted" in (await refusal(net.west, org, KeyRequest(grant, 1)) or "the key was sent")
+
+
 async def test_grant_cannot_be_changed_to_a_download(net):
     grant = await net.grant(operation=Operation.STATISTICS)
 

@@ -92,12 +92,17 @@ class Sealing:
             # With the key, its recipient could still read a replica of the deleted version.
             return None
         raw = await asyncio.to_thread(self._envelopes.get, basis_id, number, version.root)
-        if raw is not None and is_envelope(raw, sealed.envelope):
+        if raw is not None and is_envelope(raw, sealed.envelope) and self._fits_grant(read_envelope(raw).binding):
             return raw
         if (basis_id, number) not in self._pending_until:
             self._pending_until[basis_id, number] = self._clock.now().mono_ms + VALID_MS
             await self._seal(basis_id, number)
         return None
+
+    def _fits_grant(self, binding: Binding) -> bool:
+        """A forged ledger can reuse a grant's id for another data set or recipient, which the owner may then allow."""
+        basis = access.basis(self._state, binding.basis)
+        return basis is not None and (basis.data, basis.recipient) == (binding.data, binding.recipient)
 
     async def _stored_version(self, basis_id: Digest, number: int) -> Version | None:
         basis = access.basis(self._state, basis_id)
