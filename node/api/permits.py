@@ -36,6 +36,7 @@ from node.operator.actor import caller
 DELIVERY_WAIT_S: Final = 5.0
 POLL_S: Final = 0.1
 MATCHES_MAX: Final = 5
+_FOR_APPROVERS: Final = (Kind.MEMBER, Kind.AUTOMATIC, Kind.QUERY)
 _STILL_SHOWN: Final = (
     "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. The daemon's log "
     "says why the ledger refused the withdrawal."
@@ -164,6 +165,7 @@ class Permits:
             InvalidArgument: It doesn't wait for confirmation, or is a job or study, which must be approved again.
         """
         prepared = await run_in_thread(lambda: self._prepare(permit))
+        _require_role(prepared.permit.name)
         self._session.confirm(prepared.question)
         with commenting(comment):
             return await run_in_thread(lambda: prepared.store(self._folder, self._session.settings.approvals.people))
@@ -251,6 +253,13 @@ class Permits:
 def confirm_as_second(session: Session, permit: str) -> Outcome:
     """Repeat a first approver's confirmation. The sign-off refuses it if its content has changed. Blocks."""
     return Permits(session)._prepare(permit).store(Folder(session.folder), session.settings.approvals.people)
+
+
+def _require_role(name: Name) -> None:
+    """Otherwise a forged record would let an approver give consent that needs an admin. Any can be the second."""
+    actor = caller()
+    if name.kind not in _FOR_APPROVERS and not (actor.is_admin or actor.via == "command"):
+        raise InvalidArgument(f"only an admin can give {label_of(name)}, so ask one to confirm it")
 
 
 def _is_current(item: Item) -> bool:

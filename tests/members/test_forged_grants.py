@@ -169,12 +169,15 @@ async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read
         ("south", DATA, grant),
     ):
         id_, task = await plant(org, tasks.Source(data, basis))
-        assert None not in (exits.open(id_, data), exits.why_not(id_, task)), (org, data)
+        assert None not in (exits.open(id_, data, bytes(32)), exits.why_not(id_, task)), (org, data)
 
     assert exits.why_not(*await plant("west")) is Refusal.NO_PERMIT
 
-    id_, _ = await plant("north", tasks.Source(DATA, grant))
-    assert exits.open(id_, DATA) is None
+    id_, task = await plant("north", tasks.Source(DATA, grant))
+    assert net.west.up._gate.why_not_task(id_, task) is None
+    # A version that neither the vault nor the ledger has any more.
+    assert exits.open(id_, DATA, bytes(32)) is None
+    assert "no longer in use" in net.west.up._gate.why_not_task(id_, task)
     assert exits.why_not(*await plant("south", id_=id_)) is Refusal.OTHER_TERMS
 
 

@@ -238,7 +238,7 @@ async def test_lists_show_stopped_studies_and_jobs_while_the_ledger_stalls():
             assert "stopped here" in (await browser.open(path))[2], path
 
 
-async def test_an_approver_confirms_in_the_dashboard_and_stops_remotely(tmp_path):
+async def test_an_admin_confirms_a_grant_in_the_dashboard_and_an_approver_stops_it_remotely(tmp_path):
     async with Cluster(2) as cluster, dashboard(cluster) as (m1, login, _):
         await add_rows(cluster, DATA, "a,b\n1,2\n", tmp_path)
         id_ = (await grant(cluster, DATA, M2, Operation.DOWNLOAD)).hex()
@@ -251,8 +251,11 @@ async def test_an_approver_confirms_in_the_dashboard_and_stops_remotely(tmp_path
             assert [(await user.open(path))[0] for user in users.values()] == expected
         assert "your own records lack" in (await approver.open("/"))[2]
         assert "&lt;script&gt;\ufffd" in (await approver.open("/permits"))[2]
-        assert "raw rows" in await confirmed(approver, "permits.confirm", {"permit": id_})
+        admin = await signed_in(m1, login, "admin", roles=["admin"])
         async with RemoteMember(login.address, token=Users(m1.folder).issue("approver", "token", 600)) as remote:
+            with pytest.raises(InvalidArgument, match="only an admin"):
+                await remote.permits.confirm(id_)
+            assert "raw rows" in await confirmed(admin, "permits.confirm", {"permit": id_})
             assert (await remote.permits.show(id_))["state"] == "active"
             await remote.permits.stop(id_)
             assert (await only(remote, "grant"))["state"] == "stopped"

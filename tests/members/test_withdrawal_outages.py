@@ -324,3 +324,27 @@ async def test_withdrawal_ends_all_versions_even_if_the_ledger_calls_the_amendme
         await net.submit(M1, "studies", "withdraw", studies.Withdraw(amendment, ""))
 
         assert "withdrawn its consent" in (await net.ended(await net.ask(study=first)))["reason"]
+
+
+async def test_withdrawal_that_ends_no_approval_names_the_studies_that_remain():
+    async with study_cluster(1) as net:
+        approved = await net.start()
+        unrelated = encode(studies.Withdraw(await net.propose(), ""))
+
+        outcome = await net.cluster[M1].up.backend.submit("studies", "withdraw", unrelated, WAIT_S)
+
+        assert outcome.notes[-1].endswith(f"can still use your data: {approved.hex()[:8]}.")
+
+
+async def test_active_amendment_ends_the_earlier_version_even_if_the_ledger_keeps_that_open():
+    async with study_cluster(2) as net:
+        first = await net.start()
+        amendment = await net.propose(amends=first, quota=1)
+        await net.approve(M1)
+
+        with forging(net.cluster, net.analyst) as forger:
+            await forger.change(
+                f"studies/study/{amendment.hex()}", studies.types.Study, state=studies.StudyState.ACTIVE
+            )
+
+        assert "has expired" in (await net.ended(await net.ask(study=first)))["reason"]

@@ -26,8 +26,8 @@ from node.ml.ports import LearnerError
 class TaskGate(Protocol):
     """What the member's journal says about tasks."""
 
-    def open(self, id_: Digest, data: str) -> Refusal | None:
-        """Record that a task reads a data set, unless it may not."""
+    def open(self, id_: Digest, data: str, root: Digest) -> Refusal | None:
+        """Record that a task reads a version of a data set, unless it may not."""
         ...
 
     def has_budget(self, data: str) -> bool:
@@ -55,7 +55,7 @@ class OwnDataSets:
         dataset = sharing.data_set(view(self._state, sharing.NAME), data)
         if dataset is None:
             raise LearnerError(f"{data} is not on the ledger")
-        if refusal := self._gate.open(task, data):
+        if refusal := self._gate.open(task, data, dataset.commitment):
             raise LearnerError(refusal.value)
         await self._record_use(task, data, dataset.number)
         try:

@@ -73,7 +73,11 @@ class Withdrawals(Capability):
     async def submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         """Put a withdrawal into force here, and wait for the ledger if it can answer. Raises `OperatorRefusal`."""
         send = partial(self._submit, withdrawal, wait_s)
-        return await self._transactions.auditor.submit(withdrawal.contract, withdrawal.method, withdrawal.payload, send)
+        warnings = self._recorder.warnings(withdrawal)
+        outcome = await self._transactions.auditor.submit(
+            withdrawal.contract, withdrawal.method, withdrawal.payload, send
+        )
+        return replace(outcome, notes=(*outcome.notes, *warnings))
 
     async def _submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
@@ -104,7 +108,8 @@ class Withdrawals(Capability):
         if delivery.outcome is None:
             return Outcome(delivery.transaction, False, 0, False, PENDING, "", notes)
         if not delivery.outcome.accepted and is_in_force:
-            reason = f"{delivery.outcome.reason} The {withdrawal.title} is in force at this member nevertheless."
+            what = "limit, but no change of its unit," if withdrawal.method == "set-person-budget" else withdrawal.title
+            reason = f"{delivery.outcome.reason} The {what} is in force at this member nevertheless."
             return replace(delivery.outcome, reason=reason)
         return delivery.outcome
 

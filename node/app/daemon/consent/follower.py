@@ -66,7 +66,7 @@ class LedgerFollower(Capability):
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Decide on new grants at once, so that each sees the counts of its own block."""
         self._has_gap |= writes is None
-        if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME):
+        if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
             self._follow()
         elif touches(writes, studies.CONTRACT) and not self._is_restored:
             # A `validate` query can follow its job's end before the next poll.

@@ -86,7 +86,8 @@ class ConsentGate:
         if self.why_paused() and (task.terms.sources or task.owner != self.org):
             return PAUSED
         for data in (source.data for source in task.terms.sources if data_owner(source.data) == self.org):
-            if not all(self.rows.is_stored(data, root) for root in versions_read(self.pending, task, data)):
+            roots = [*self.tasks.versions_read(id_, data), *versions_read(self.pending, task, data)]
+            if not all(self.rows.is_stored(data, root) for root in roots):
                 return f"{data}: A version that the task may read is not in its owner's vault, or no longer in use."
         refusal = self.tasks.why_not(id_, task)
         return None if refusal is None else refusal.value

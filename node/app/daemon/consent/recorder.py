@@ -13,7 +13,7 @@ from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.folder.permits.consents import may_consent, permits_of
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.stops import requested_budget, stops_of, withdraw
+from node.app.folder.permits.stops import remaining_studies, requested_budget, stops_of, withdraw
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, withdrawal_of
@@ -49,10 +49,15 @@ class Recorder:
     def withdraw(self, withdrawal: Withdrawal) -> None:
         """Put a withdrawal into force, and queue it. A budget may also be higher than before. Raises `OSError`."""
         file = journal_of(self.folder)
+        is_overtaken = any(stop.name.kind is Kind.BUDGET for stop in later_stops())
         withdraw(self.folder, self.org, self.pending.committed, withdrawal)
-        if withdrawal.is_budget and self.pending.is_valid(withdrawal):
+        if withdrawal.is_budget and not is_overtaken and self.pending.is_valid(withdrawal):
             call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
             file.update(lambda journal: [self._dated(requested_budget(self._before(journal), call))])
+
+    def warnings(self, withdrawal: Withdrawal) -> tuple[str, ...]:
+        """What the call will leave in force, against the operator's likely intent."""
+        return remaining_studies(self._before(journal_of(self.folder).read()), withdrawal, self.clock.now().wall_ms)
 
     def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
         """Whether the call ends or lowers a permit in force. It then counts, whatever the ledger shows."""

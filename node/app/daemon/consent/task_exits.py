@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.task_slots import task_digest, task_slot
+from node.app.folder.permits.task_slots import task_digest, task_slot, version_slot
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -38,8 +38,8 @@ class TaskExits:
                 return refusal
         return None
 
-    def open(self, id_: Digest, data: str) -> Refusal | None:
-        """Record that a task reads a data set, unless it may not. Raises `OSError`."""
+    def open(self, id_: Digest, data: str, root: Digest) -> Refusal | None:
+        """Record that a task reads a version of a data set, unless it may not. Raises `OSError`."""
         task = self._task(id_)
         if task is None or all(source.data != data for source in self._own_sources(task)):
             return Refusal.NO_PERMIT
@@ -48,7 +48,19 @@ class TaskExits:
                 return Refusal.NO_PERMIT
             if refusal := self.gate.release(use, task_slot(id_, index), task_digest(task)):
                 return refusal
+            roots = self.versions_read(id_, data)
+            is_new = source.data == data and root not in roots
+            if is_new and (refusal := self.gate.release(use, version_slot(id_, data, len(roots)), root)):
+                return refusal
         return None
+
+    def versions_read(self, id_: Digest, data: str) -> list[Digest]:
+        """The fingerprints of the versions of a data set that a task has opened."""
+        journal = self.gate.journal.read()
+        roots: list[Digest] = []
+        while (release := journal.release(version_slot(id_, data, len(roots)))) is not None:
+            roots.append(Digest(release.digest))
+        return roots
 
     def has_budget(self, data: str) -> bool:
         """Whether a person must review the results on a data set."""

@@ -58,7 +58,9 @@ class DecisionGate(Capability):
         if (held := self._hold(contract, method, payload)) is not None:
             return held
         if (withdrawal := withdrawal_of(contract, method, payload)) is not None:
-            return await self.withdrawals.submit(withdrawal, wait_s)
+            # A budget may be a raise.
+            with approving(self.journal):
+                return await self.withdrawals.submit(withdrawal, wait_s)
         if not _is_proposal(contract, method):
             with approving(self.journal):
                 return await self.transactions.submit(contract, method, payload, wait_s)

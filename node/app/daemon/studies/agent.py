@@ -18,6 +18,7 @@ from node.base.codec import encode
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.averaging.round_plan import ledger_reason
+from node.core.permits import Refusal
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
 from node.engine.training.algorithms.statistics import study_of
@@ -111,7 +112,8 @@ class QueryAgent(Capability):
             await (self._data.verify_job(study, asked) if isinstance(asked, Validate) else self._data.verify(study))
         except (AnalyticsError, OSError) as error:
             log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))
-            return DATA_UNUSABLE
+            has_expired = self.gate.why_not_asked(study, query) is Refusal.EXPIRED
+            return Refusal.EXPIRED.value if has_expired else DATA_UNUSABLE
         return self._why_unpermitted(study, query)
 
     def _why_unpermitted(self, study: StudyView, query: JobView) -> str | None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
+from node.app.folder.permits.approvals import options_of
 from node.app.folder.permits.shown import ADOPTED, RuleOptions, Shown, id_in
 from node.app.folder.permits.stops import barred, new_stops, stops_of, tightened
 from node.app.folder.withdrawals import Withdrawal
@@ -13,6 +14,7 @@ from node.core.permits import Entry, Kind, Name, Permit, Stop
 from node.core.permits.journal import FINISHED
 from node.ledger.contracts import access, agreements, privacy, rules, sharing, studies, tasks, training
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies.store import ancestors
 from node.ledger.system import head
 
 ON_LEDGER: Final = "the ledger shows that it has ended"
@@ -107,11 +109,17 @@ def _ended(shown: Shown, permit: Permit) -> Iterator[Entry]:
             study = studies.study(view(state, studies.CONTRACT), id_in(name.subject))
             if study is not None and study.ended_by == shown.org:
                 yield from _study_withdrawal(shown, study)
-            elif study is not None and _is_over(shown, study):
+            elif study is not None and study.state is studies.StudyState.ACTIVE:
+                yield from _superseded(shown, permit)
+            elif study is not None and study.state is not studies.StudyState.PROPOSED:
                 yield finish
 
 
-def _is_over(shown: Shown, study: studies.StudyView) -> bool:
-    if study.state in (studies.StudyState.PROPOSED, studies.StudyState.ACTIVE):
-        return False
-    return all(query.study != study.id for query in training.open_queries(view(shown.state, training.CONTRACT)))
+def _superseded(shown: Shown, amendment: Permit) -> Iterator[Stop]:
+    """An amendment that has taken effect ends the versions that it amends, even if the ledger keeps them open."""
+    if (terms := options_of(amendment).study) is None or terms.amends is None:
+        return
+    for id_ in dict.fromkeys([terms.amends, *ancestors(view(shown.state, studies.CONTRACT), terms)]):
+        earlier = shown.journal.permit(Name.of(Kind.STUDY, id_))
+        if earlier is not None and earlier.expires_ms != FINISHED:
+            yield Stop(earlier.name, "an amendment has replaced it", keeps_results=True)

@@ -9,7 +9,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import decode
 from node.base.types import Digest, OrgId, data_owner
-from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits import Journal, Kind, Name, Permit, Release, Stop, gate
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, privacy, studies, training
 from node.ledger.contracts.contract import view
@@ -40,6 +40,18 @@ def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> 
         return [Stop(Name.of(Kind.JOB, call.job), reason, keeps_results=True)]
     names = dict.fromkeys(_names(shown, withdrawal, call))
     return [Stop(name, reason) for name in names if repeats or shown.journal.stop(name) is None]
+
+
+def remaining_studies(shown: Shown, withdrawal: Withdrawal, now_ms: int) -> tuple[str, ...]:
+    """A warning for a withdrawal from a study that ends no permit. Only the ledger says what that study amends."""
+    if (withdrawal.contract, withdrawal.method) != (studies.CONTRACT, "withdraw"):
+        return ()
+    names = [permit.name for permit in shown.journal.permits(Kind.STUDY)]
+    in_force = [name for name in names if gate.why_ended(shown.journal, name, now_ms) is None]
+    if not in_force or any(stop.name in in_force for stop in stops_of(shown, withdrawal)):
+        return ()
+    listed = ", ".join(name.id[:8] for name in in_force)
+    return (f"This ends none of your approvals. These studies can still use your data: {listed}.",)
 
 
 def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop]:

@@ -11,6 +11,11 @@ def task_slot(id_: Digest, index: int = 0) -> str:
     return f"task {id_.hex()} data set {index}"
 
 
+def version_slot(id_: Digest, data: str, index: int) -> str:
+    """The slot whose digest is the fingerprint of a version that a task has read. A rerun may read a later one."""
+    return f"task {id_.hex()} read {index} of {data}"
+
+
 def task_digest(task: Task) -> bytes:
     """It needs no key, because the record is public."""
     return digest("lepton/task", encode(task))

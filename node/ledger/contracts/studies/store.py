@@ -146,6 +146,9 @@ def ancestors(view: View, terms: StudyTerms) -> dict[Digest, Study]:
     """The study that these terms amend, the one that it amends, and so on."""
     found: dict[Digest, Study] = {}
     while terms.amends is not None and (record := view.load(Study, study_key(terms.amends))) is not None:
+        if terms.amends in found:
+            # Only a forged state has a cycle.
+            break
         found[terms.amends] = record
         terms = record.terms
     return found
