@@ -82,6 +82,7 @@ async def test_revocation_bars_the_requester_from_automatic_grants(net):
 
     assert await net.refusal(spare) == Refusal.STOPPED.value
     assert await net.refusal(await net.request()) == NO_PERMIT
+    assert "the ledger shows a grant, but west answers" in (await fetched(net.cluster["north"], DATA))["why"]
     assert await net.refusal(await net.request("south"), "south") is None
 
 

@@ -9,15 +9,18 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 
-from node.base.ports import Clock, StateReader
+from node.base.ports import BadChunk, Clock, LinkError, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.base.types.envelopes import (
+    ENVELOPE_BYTES_MAX,
     EnvelopeRefused,
     VersionKey,
     envelope_digest,
     open_version_key,
     read_envelope,
 )
+from node.core.permits import Refusal
+from node.core.transfer import ChunkSource
 from node.edge.vault import (
     ChunkStorage,
     Column,
@@ -46,6 +49,8 @@ CHUNKS_MAX = 1 << 20
 """The maximum for one version: two terabytes."""
 CHUNK_BYTES_MIN = 256 << 10
 """All releases write larger chunks, except for the last chunk and the manifest."""
+ASK_OWNER_S = 5.0
+"""How long a download waits for its first chunk before it asks the owner why."""
 PAUSE_S = 0.5
 """Pause before sources are asked again."""
 
@@ -100,10 +105,13 @@ class VersionFetcher:
     async def run(self, progress: FetchStatus) -> None:
         """Fetch the version into the vault. Raises `OSError`, and `Stopped` if that can never succeed."""
         work = asyncio.ensure_future(self._fetch(progress))
+        refusal = asyncio.ensure_future(self._owners_refusal(progress))
         try:
             while not work.done():
                 if (why := self.why_not(progress.download.fetch)) is not None:
                     raise Stopped(why)
+                if refusal.done():
+                    raise Stopped(refusal.result())
                 change = asyncio.ensure_future(self._changed())
                 await asyncio.wait((work, change), return_when=asyncio.FIRST_COMPLETED)
                 change.cancel()
@@ -112,7 +120,8 @@ class VersionFetcher:
             raise Stopped(str(error)) from error
         finally:
             work.cancel()
-            await asyncio.gather(work, return_exceptions=True)
+            refusal.cancel()
+            await asyncio.gather(work, refusal, return_exceptions=True)
 
     def discard(self, download: Download, why: str) -> None:
         """Delete a download's data, keeping only the reason why it stopped. Blocking. Raises `OSError`."""
@@ -131,6 +140,23 @@ class VersionFetcher:
             if download.stopped:
                 with isolate_errors(f"deleting version {download.version} of {download.data}"):
                     self.discard(download, download.stopped)
+
+    async def _owners_refusal(self, progress: FetchStatus) -> str:
+        """Returns if a download cannot begin because its owner doesn't honour the grant, which no block shows."""
+        owner, request = owner_of(progress.download.data), EnvelopeRequest(progress.download.fetch)
+        while True:
+            await asyncio.sleep(ASK_OWNER_S)
+            if progress.target is not None and progress.target.done:
+                continue
+            try:
+                await self._fetcher.ask(ChunkSource(owner), request, ENVELOPE_BYTES_MAX)
+            except (LinkError, BadChunk) as error:
+                for refusal in Refusal:
+                    if refusal.value in str(error):
+                        return (
+                            f'the ledger shows a grant, but {owner} answers "{refusal.value}". Ask its operator to '
+                            "confirm it, then fetch again"
+                        )
 
     async def _fetch(self, progress: FetchStatus) -> None:
         download = progress.download
