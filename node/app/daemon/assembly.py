@@ -238,7 +238,7 @@ class MemberNode(LedgerNode):
     def _assemble_backend(
         self, clock: Clock, members: LedgerMembers, approvals: Approvals, learner: ProcessLearner
     ) -> None:
-        job_files = JobFiles(self.org, self._folder, self.store.state, self._pending, self.fetcher)
+        job_files = JobFiles(self.org, self._folder, self.store.state, self._pending, self.fetcher, self.journal)
         router = Router(read_proxy(self._folder.root, self._settings.network))
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.capabilities = [

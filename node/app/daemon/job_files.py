@@ -9,12 +9,16 @@ import os
 import shutil
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
 import structlog
 
 from node.app.daemon.shared_store import SharedStore, shared_sizes
+from node.app.folder.permits.approvals import has_other_terms
+from node.app.folder.permits.job_claims import claim, has_known_terms, has_proposed
+from node.app.folder.permits.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
@@ -48,10 +52,19 @@ class JobFileRequest:
 class JobFiles(Capability):
     """Serves the files of this member's jobs, and downloads those of others when the operator asks."""
 
-    def __init__(self, org: OrgId, folder: Folder, state: StateReader, pending: StateReader, fetcher: Fetcher) -> None:
+    def __init__(
+        self,
+        org: OrgId,
+        folder: Folder,
+        state: StateReader,
+        pending: StateReader,
+        fetcher: Fetcher,
+        journal: JournalFile,
+    ) -> None:
         """`pending` is the state with this member's pending withdrawals."""
         self._org = org
         self._store = SharedStore(org, folder)
+        self._journal = journal
         self._state = state
         self._pending = pending
         self._fetcher = fetcher
@@ -65,7 +78,7 @@ class JobFiles(Capability):
             changed, self._changed = self._changed, set()
             try:
                 stored = await asyncio.to_thread(self._store.jobs)
-                await asyncio.to_thread(self._store.tidy, self._jobs({*stored, *changed}))
+                await asyncio.to_thread(self._store.tidy, self._genuine_jobs({*stored, *changed}))
             except OSError as error:
                 structlog.get_logger().warning("cannot clean up the shared files of jobs", error=str(error))
             await self._wake.wait()
@@ -88,8 +101,12 @@ class JobFiles(Capability):
         if self._org not in job.terms.participants:
             raise OperatorRefusal("only the job's participants can download its program and files")
         try:
-            stored = self._jobs(await asyncio.to_thread(self._store.jobs))
-            if await asyncio.to_thread(self._store.reuse, job, digest, stored):
+            await asyncio.to_thread(self._journal.reconcile, partial(claim, job))
+            if not self._is_genuine(job):
+                raise OperatorRefusal(
+                    "this member's journal does not have the job as the ledger shows it; check with: lepton permit list"
+                )
+            if await self._reuse(job, digest):
                 return
             if job.proposer == self._org:
                 raise OperatorRefusal("this member no longer has the job's shared files; propose the job again")
@@ -107,6 +124,20 @@ class JobFiles(Capability):
                     raise OperatorRefusal(f"{job.proposer} sent a file that does not match the job's SHA-256")
         except OSError as error:
             raise OperatorRefusal(f"cannot store the job's file: {error}") from error
+
+    async def _reuse(self, job: JobView, digest: Digest) -> bool:
+        stored = self._genuine_jobs(await asyncio.to_thread(self._store.jobs))
+        known = [other for other in stored if has_known_terms(self._journal.read(), other)]
+        return await asyncio.to_thread(self._store.reuse, job, digest, known)
+
+    def _is_genuine(self, job: JobView) -> bool:
+        """Whether the journal agrees with the job's terms and proposer, which decide whose files it gets."""
+        if job.proposer == self._org:
+            return has_proposed(self._journal.read(), job)
+        return not has_other_terms(self._journal.read(), job)
+
+    def _genuine_jobs(self, ids: Iterable[Digest]) -> list[JobView]:
+        return list(filter(self._is_genuine, self._jobs(ids)))
 
     def _jobs(self, ids: Iterable[Digest]) -> list[JobView]:
         jobs = (training.job(view(self._state, training.CONTRACT), id_) for id_ in ids)
@@ -146,9 +177,8 @@ class JobFiles(Capability):
     async def _chunks(self, peer: OrgId, request: JobFileRequest) -> Chunks:
         path, (job,) = self._store.path(request.job, request.file), self._jobs([request.job])
         try:
-            if not await asyncio.to_thread(path.exists):
-                stored = self._jobs(await asyncio.to_thread(self._store.jobs))
-                await asyncio.to_thread(self._store.reuse, job, request.file, stored)
+            if not await asyncio.to_thread(path.exists) and self._is_genuine(job):
+                await self._reuse(job, request.file)
             count = _chunk_count((await asyncio.to_thread(path.stat)).st_size)
             if not 0 <= request.start < request.stop <= count:
                 raise BulkRefused(f"the file has only {count} chunks")

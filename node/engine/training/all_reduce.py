@@ -117,7 +117,7 @@ class AllReduce:
         total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
         # Memory peaks here, with the base, the sums and the new model.
         await return_freed_memory(step.job.length)
-        algorithm = self._services.algorithm(step.job)
+        algorithm = await self._services.checked_algorithm(step.job)
         async with self._services.making_model("computing the model", step):
             await algorithm.before_advance(base.state)
             model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)

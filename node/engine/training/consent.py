@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.ledger.contracts.training import JobView
 
 
@@ -34,6 +34,18 @@ class Releases(Protocol):
 
     async def begin(self, job: JobView, training_round: int) -> None:
         """Like `require`, before a round reads any rows. The first call pins the job's terms, and pays for a query."""
+        ...
+
+    async def claim_files(self, job: JobView) -> None:
+        """Before storing a file for the job. It checks the job's terms, and its study's as they are at the call."""
+        ...
+
+    def has_proposed(self, job: JobView) -> bool:
+        """Whether this member has proposed the job with these terms."""
+        ...
+
+    def shares_models(self, job: JobView, org: OrgId) -> bool:
+        """Whether this member may send `org` the models of a training job."""
         ...
 
     def sent_root(self, job: JobView, training_round: int) -> bytes | None:

@@ -139,6 +139,7 @@ class Models:
         async with Heartbeat("loading the model", watch, self._services.clock):
             model = await self._checked(algorithm, training_round, digest, file)
             if stored is None:
+                await self._services.releases.claim_files(job)
                 await asyncio.to_thread(store.write_model, job.id, training_round, [file])
         return model
 

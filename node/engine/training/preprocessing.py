@@ -42,8 +42,9 @@ class Preprocessor:
         if len(blobs) < len(candidates):
             raise LearnerError("this member's statistics are missing from its disk")
         start = await self._starts.wait_for(job, step.watch)
+        algorithm = await self._services.checked_algorithm(job)
         async with self._services.making_model("preparing", step):
-            initial = await self._services.algorithm(job).initial(blobs, start)
+            initial = await algorithm.initial(blobs, start)
             self._report.of(job).on_notes(initial.notes)
             model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)
         preprocessing = Digest(hashlib.sha256(initial.state.preprocessing).digest())

@@ -132,11 +132,16 @@ class StartFiles:
         """Get the file while its proposer is online, which it need not be when the job starts."""
         # Round 0 tries again, and reports the error.
         with suppress(LearnerError, OSError):
-            while await self._get(job) is None and job.proposer != self._services.org:  # noqa: ASYNC110 a retry
+            while True:
+                # After a restore, a person may have yet to confirm this member's proposal.
+                is_own = self._services.releases.has_proposed(job)
+                if await self._get(job) is not None or is_own:
+                    return
                 await asyncio.sleep(RETRY_S)
 
     async def _get(self, job: JobView) -> bytes | None:
         """Store the file and the optimizer's state, and return the file; None if nobody provides both now."""
+        await self._services.releases.claim_files(job)
         file = await self._get_model(job)
         return file if file is not None and await self._get_optimizer(job) else None
 
@@ -144,7 +149,7 @@ class StartFiles:
         term, start = job.options.server_optimizer, JobSpec.lenient(job.terms.recipe).start
         if term is None or term.start is None or start is None:
             return True
-        store, is_own = self._services.store, job.proposer == self._services.org
+        store, is_own = self._services.store, self._services.releases.has_proposed(job)
         staged = [_staged_path(self._folder, term.start)] if is_own else []
         async with self._locks[job.id]:
             if await asyncio.to_thread(store.size_of, store.optimizer_path(job.id, 0), term.start) is not None:
@@ -188,15 +193,21 @@ class StartFiles:
         )
 
     def _local_copies(self, job: JobView, digest: Digest) -> list[Path]:
-        """Where this member may have the file from the job's proposer, or as a model that the proposer has too."""
+        """Where this member may have the file: from its own proposals, or as a model that the proposer may fetch."""
         services, jobs = self._services, view(self._services.state, CONTRACT)
-        paths = [_staged_path(self._folder, digest)] if job.proposer == services.org else []
-        for other in filter(None, (training.job(jobs, id_) for id_ in self._kept)):
-            if other.proposer == job.proposer and start_digest(other) == digest:
-                paths.append(self.path(other.id))
+        paths = []
+        if services.releases.has_proposed(job):
+            paths.append(_staged_path(self._folder, digest))
+            for other in filter(None, (training.job(jobs, id_) for id_ in self._kept)):
+                if services.releases.has_proposed(other) and start_digest(other) == digest:
+                    paths.append(self.path(other.id))
+        elif job.proposer == services.org:
+            return []
         for other in training.jobs_of(jobs, services.org):
+            if other.result is None or other.result.model != digest:
+                continue
             is_shared = job.proposer in other.terms.participants and not other.is_left_out(job.proposer)
-            if is_shared and other.result is not None and other.result.model == digest:
+            if is_shared and services.releases.shares_models(other, job.proposer):
                 paths.append(services.store.path(other.id, other.result.training_round))
         return paths
 

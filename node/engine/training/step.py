@@ -63,6 +63,13 @@ class Services:
         """The job's algorithm. Raises `LearnerError` if it is unknown, or rejects the job's terms."""
         return algorithm_of(job, self.learner, self.algorithms)
 
+    async def checked_algorithm(self, job: JobView) -> Algorithm:
+        """The algorithm for a state that will be stored. Also raises `LearnerError` if the journal has other terms."""
+        # Both read a query's study from the ledger, so nothing may be awaited between them.
+        algorithm = self.algorithm(job)
+        await self.releases.claim_files(job)
+        return algorithm
+
     async def fetch(
         self, job: JobView, piece: Piece, holders: Sequence[OrgId], watch: Watch, refused_ms: int | None = None
     ) -> None:

@@ -2,12 +2,14 @@
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from node.app.daemon.studies.checks import why_outside_study
-from node.app.folder.permits.approvals import terms_of
+from node.app.folder.permits.approvals import has_other_terms, terms_of
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
+from node.app.folder.permits.job_claims import claim, has_proposed
 from node.app.folder.permits.job_permits import job_use, query_permit, why_not_job
 from node.app.folder.permits.job_slots import (
     commitment_slot,
@@ -21,7 +23,7 @@ from node.app.folder.permits.job_slots import (
 )
 from node.app.folder.permits.shown import Shown
 from node.base.ports import StateReader
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
 from node.engine.training.egress import EgressPolicy
@@ -92,6 +94,29 @@ class JobGate:
             return
         self._require_covered(job, job.study)
         await self._release(job, pin_slot(job.id), pin_of(job), cost=job.privacy_cost or 0, queries=1)
+
+    async def claim_files(self, job: JobView) -> None:
+        journal = self.gate.journal.read()
+        pin = journal.release(pin_slot(job.id))
+        if job.active and pin is not None and (pin.permit, pin.digest) != (permit_name(job), pin_of(job)):
+            _raise_for(Refusal.OTHER_TERMS)
+        if job.study is not None:
+            study = studies.study(view(self.state, studies.CONTRACT), job.study)
+            if study is None or has_other_terms(journal, study):
+                _raise_for(Refusal.OTHER_TERMS)
+        if pin is None and claim(job, journal):
+            await asyncio.to_thread(self.gate.journal.reconcile, partial(claim, job))
+        if has_other_terms(self.gate.journal.read(), job):
+            _raise_for(Refusal.OTHER_TERMS)
+
+    def has_proposed(self, job: JobView) -> bool:
+        return has_proposed(self.gate.journal.read(), job)
+
+    def shares_models(self, job: JobView, org: OrgId) -> bool:
+        if job.study is not None or self.egress.violations(job):
+            return False
+        use = self.gate.use(permit_name(job), terms_of(job), Output.RESULT, [org])
+        return why_not_job(self.gate.journal.read(), job, use, self.gate.clock.now().wall_ms) is None
 
     def sent_root(self, job: JobView, training_round: int) -> bytes | None:
         sent = self.gate.journal.read().release(input_slot(job.id, training_round))

@@ -9,6 +9,7 @@ from typing import Final
 from node.analytics.errors import AnalyticsError
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
+from node.app.folder.permits.job_slots import files_slot, pin_slot
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet, Selection, data_sets_of, fingerprint_of
 from node.app.folder.settings import Folder
@@ -119,11 +120,23 @@ def released_terms_of(shown: JobView | StudyView) -> bytes:
 
 
 def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
-    """Whether this member has approved something else under this id, which proves that a ledger was forged."""
+    """Whether this member has approved or stored something else under this id, as after a forgery."""
+    if isinstance(shown, JobView) and _has_other_files(journal, shown):
+        return True
     permit = last_permit(journal, shown.id)
     if permit is None or permit.terms in (b"", terms_of(shown)):
         return False
     return permit.terms != released_terms_of(shown)
+
+
+def _has_other_files(journal: Journal, job: JobView) -> bool:
+    """Jobs from before the journal have no claim to their files, but only a pin or a proposal."""
+    if (pin := journal.release(pin_slot(job.id))) is not None and not pin.digest.startswith(job.id):
+        return True
+    if (proposal := journal.last(Name.of(Kind.PROPOSAL, job.id))) is not None and proposal.terms != terms_of(job):
+        return True
+    claim = journal.release(files_slot(job.id))
+    return claim is not None and claim.digest != job.id + terms_of(job)
 
 
 def job_or_study(state: Readable, id_: Digest) -> JobView | StudyView | None:

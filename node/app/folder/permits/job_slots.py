@@ -19,6 +19,11 @@ def pin_slot(id_: Digest) -> str:
     return f"job {id_.hex()[:16]} terms"
 
 
+def files_slot(id_: Digest) -> str:
+    """For the id and terms of the job whose files are stored under this short id. It can precede the approval."""
+    return f"job {id_.hex()[:16]} files"
+
+
 def pin_of(job: JobView) -> bytes:
     """The id of a started job, and a digest of its terms, participants, keys and weights, which are public."""
     parts = (job.terms, *job.keys, *job.weights, *named_terms(job.options))

@@ -23,7 +23,7 @@ from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.types import Digest
-from node.core.permits import Charge, Entry, Kind, Name, Permit, Release
+from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release
 from node.core.permits.journal import data_account, privacy_account, quota_account
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
@@ -48,7 +48,36 @@ def imported_spending(folder: Folder, shown: Shown) -> Iterator[Entry]:
 
 
 def missed_releases(shown: Shown, pins: Mapping[Digest, bytes] | None = None) -> Iterator[Release]:
-    """The slots that this member has used by the ledger's account. `pins` are an earlier release's, and prevail."""
+    """The slots that this member has used by the ledger's account. `pins` are an earlier release's, and prevail.
+
+    Repeating a release is free, and the ledger cannot prove that there was a first one. So a release that exceeds a
+    limit is charged, but gets an empty digest, with which nothing can be sent.
+    """
+    totals: dict[str, int] = {}
+    for release in _shown_releases(shown, pins):
+        limits = _limits(shown.journal, release.permit)
+        digest = release.digest
+        for charge in release.charges:
+            totals.setdefault(charge.account, shown.journal.total(charge.account))
+            totals[charge.account] += charge.amount
+            limit = limits.get(charge.account)
+            if limit is not None and totals[charge.account] > limit:
+                digest = b""
+        yield replace(release, digest=digest)
+
+
+def _limits(journal: Journal, name: Name) -> dict[str, int | None]:
+    """By account."""
+    if (permit := journal.last(name)) is None:
+        return {}
+    limits = {quota_account(permit): permit.quota, privacy_account(permit): permit.limit}
+    for data in permit.data:
+        if (budget := journal.budget(data)) is not None:
+            limits[data_account(data)] = budget.limit
+    return limits
+
+
+def _shown_releases(shown: Shown, pins: Mapping[Digest, bytes] | None) -> Iterator[Release]:
     journal = shown.journal
     for job in _started_jobs(shown):
         name, permit = permit_name(job), journal.last(permit_name(job))

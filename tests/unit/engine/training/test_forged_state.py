@@ -14,7 +14,7 @@ from node.base.ports import Writes
 from node.core.averaging import LedgerView
 from node.core.averaging.round_plan import RoundPlan
 from node.engine.training.sums_log import delete_sums_logs
-from node.ledger.contracts.training import TRAINING, JobState, Leave, Phase, TrainingRound
+from node.ledger.contracts.training import JobState, Leave, Phase, TrainingRound
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.state_keys import job_key, named_terms_key, round_key
 from node.ledger.contracts.training.types import Job
@@ -256,7 +256,7 @@ def recipe_with(batch_rows):
     return json.dumps(recipe | {"training": training, "seed": 0}).encode()
 
 
-async def test_a_model_that_was_cached_under_another_recipe_is_not_trained(tmp_path):
+async def test_no_model_is_prepared_under_another_recipe(tmp_path):
     world = TrainingWorld(tmp_path, 3, minimum=3, recipe=recipe_with(32), progress_deadline_ms=600_000)
     for seed, member in enumerate(world.members.values()):
         member.learner = InlineLearner(member.org)
@@ -275,14 +275,10 @@ async def test_a_model_that_was_cached_under_another_recipe_is_not_trained(tmp_p
         await asyncio.sleep(1)
         terms = world.job.terms
         await adopt_while_running(victim, replaced(world, encode(terms), encode(replace(terms, recipe=recipe_with(8)))))
-        payload = [payload for org, method, payload in calls if (org, method) == ("m0", "prepared")][-1]
-        for org in world.orgs:
-            if world.job.training_round == 0:
-                world.bench.call(org, "prepared", decode(TRAINING.methods["prepared"].payload, payload))
 
-        await adopt_while_running(victim, dict(world.bench.state.values))
-
-        assert any("Rejected the model that the participants agreed on" in line for line in victim.log)
+        assert any(TERMS_CHANGED in line for line in victim.log)
+        assert ("m0", "prepared") not in [(org, method) for org, method, _ in calls]
+        assert victim.engine.results.path_of(world.id, 0) is None
         assert not list(tmp_path.glob("m0/inputs/*-1.sealed"))
 
 
@@ -315,3 +311,24 @@ async def test_a_cached_initial_state_is_not_the_base_of_a_later_round(tmp_path)
 
         assert (await failure(world)).endswith("left: input-lost")
         assert contributions(world, "m0") == sums
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+@pytest.mark.parametrize(("phase", "number"), [(Phase.PREPARING, 0), (Phase.CLOSING, 1)])
+async def test_a_member_stores_no_model_under_other_terms(tmp_path, phase, number, is_forged):
+    async with TrainingWorld(tmp_path, 1, minimum=1) as world:
+        member, states = world.members["m0"], []
+
+        def hold(job):
+            if in_phase(phase, number)(job) and not states:
+                member.follow = lambda: None
+                terms = replace(job.terms, purpose="x" * len(job.terms.purpose)) if is_forged else job.terms
+                states.append(replaced(world, encode(job.terms), encode(terms)))
+
+        world.on_change = hold
+        world.approve()
+        await world.until(lambda _job: states)
+
+        await adopt(world, states[0])
+
+        assert (member.engine.results.path_of(world.id, number) is None) == is_forged

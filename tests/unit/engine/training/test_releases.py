@@ -1,5 +1,8 @@
 """What a training job writes to a member's journal, and what the journal then refuses."""
 
+from contextlib import nullcontext
+from dataclasses import replace
+
 import pytest
 
 from node.app.daemon.consent.job_exits import JobExits
@@ -13,6 +16,7 @@ from node.core.permits.journal import privacy_account
 from node.edge.telemetry import SystemClock
 from node.engine.training.models import LeaveError
 from node.engine.training.requests import ModelRequest
+from node.engine.training.step import root_of
 from node.ledger.contracts.training import Phase
 from node.ledger.memory import MemoryState
 from tests.tools.job_consent import MemoryJournal, job_gate
@@ -87,6 +91,22 @@ async def test_a_running_job_is_imported_without_charging_a_round_twice(tmp_path
 
         assert spent(world) == 1_000
         assert member.journal.read().release(input_slot(world.id, 3)) is not None
+
+
+@pytest.mark.parametrize(("budget", "allowed"), [(0, []), (334, [1]), (667, [1, 2])])
+async def test_an_imported_update_is_sent_only_within_the_budget(tmp_path, budget, allowed):
+    async with world_of(tmp_path, "private", minimum=4, rounds=3) as world:
+        member = await stop_at(world, 2, Phase.REDUCING)
+        permit = replace(member.journal.read().last(Name.of(Kind.JOB, world.id)), data=("m0/d",))
+        member.journal = MemoryJournal()
+        member.journal.append(permit, Permit(Name.of(Kind.BUDGET, "m0/d"), "", data=("m0/d",), limit=budget))
+
+        member.journal.update(lambda journal: missed_releases(Shown("m0", world.bench.state, journal)))
+
+        for number in (1, 2):
+            with nullcontext() if number in allowed else pytest.raises(LeaveError, match=Refusal.SLOT_USED.value):
+                await gate_of(world).release_update(world.job, number, root_of(world.record(number), "m0"))
+        assert spent(world) == 667
 
 
 async def test_an_earlier_releases_pin_is_imported_even_without_its_job(tmp_path):

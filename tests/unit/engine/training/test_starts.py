@@ -8,6 +8,7 @@ import pytest
 from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest
+from node.core.permits import Kind, Name, Stop
 from node.engine.exchange.requests import ask_for
 from node.engine.training.files import file_digest
 from node.engine.training.requests import ModelRequest
@@ -95,6 +96,21 @@ async def test_a_members_own_copy_of_a_result_is_used_only_if_the_proposer_has_i
         await approve(world, "m1")
 
         assert stored(world, "m1") == ([result] if is_used else [])
+
+
+async def test_a_result_is_not_copied_once_its_permit_is_stopped(tmp_path):
+    async with StartWorld(tmp_path) as world:
+        world.propose("m0", start=None, participants=("m0", "m1"))
+        await approve(world, "m0", "m1")
+        await world.until_done()
+        result = world.members["m1"].engine.results.result_path(world.job).read_bytes()
+        await world.members["m0"].stop()
+        world.members["m1"].journal.append(Stop(Name.of(Kind.JOB, world.id)))
+
+        world.propose("m0", start=result)
+        await approve(world, "m1")
+
+        assert stored(world, "m1") == []
 
 
 @pytest.mark.parametrize("method", ["withdraw", "refuse"])
