@@ -6,12 +6,15 @@ import random
 import typing
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from node.base.codec import decode, encode
 from node.base.codec.hints import fields, item, optional, union
 from node.base.crypto import verify
 from node.base.types import Digest, Height, OrgId, PublicKey, Signature, Transaction, TransactionBody
+from node.engine.loop import SubmissionRefused
 from node.ledger import apply, system
 from node.ledger.contracts.contract import Frame
 from node.ledger.contracts.registry import CONTRACTS
@@ -41,6 +44,8 @@ class ExtremeMember:
         self._seen: dict[Any, list[Any]] = defaultdict(list)
         self._send = member.up.submitter.submit_many
         member.up.submitter.submit_many = self._send_variants  # type: ignore[method-assign]
+        # A modified daemon signs even what its own gate refuses.
+        member.up.submitter._record = partial(_record_if_permitted, member.up.submitter._record)
         self.rate = 1.0
         """The fraction of calls that are replaced."""
         self.tried = Counter[tuple[str, str, str]]()
@@ -162,3 +167,8 @@ class ExtremeMember:
 def _describe(call: Call) -> str:
     contract, method, payload = call
     return f"{contract}.{method} {decode(CONTRACTS[contract].methods[method].payload, payload)!r:.600}"
+
+
+def _record_if_permitted(record, bodies):
+    with suppress(SubmissionRefused):
+        record(bodies)

@@ -113,7 +113,9 @@ async def test_digests_are_unchanged(tmp_path, name):
         await world.__aexit__()
 
     records = [world.record(number) for number in range(1, ROUNDS + 1)]
-    roots = b"".join(entry.root for record in records for entry in (*record.commitments, *record.ranges))
+    # The ledger lists commitments as they arrive.
+    entries = [(*sorted(record.commitments, key=lambda entry: entry.org), *record.ranges) for record in records]
+    roots = b"".join(entry.root for of_round in entries for entry in of_round)
     digests = tuple(hashlib.sha256(content).hexdigest()[:24] for content in (file, roots))
     assert digests[0] == DIGESTS[name][0]
     # A member's own BatchNorm moments depend on the last bit of `np.exp`, which differs between CPUs.
