@@ -1,10 +1,11 @@
 """Confirms what only the ledger shows. The entries that a person has read are exactly those that are stored."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from node.api.errors import InvalidArgument
+from node.api.permit_notes import consequences
 from node.api.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
 from node.api.session import Question
 from node.app.folder.audit_trail import AuditTrail
@@ -35,6 +36,8 @@ class Confirmation:
     permit: Permit
     entries: tuple[Entry, ...]
     decision: Decision
+    notes: tuple[str, ...]
+    """What it may set off. The outcome repeats them, because `--yes` skips the question."""
 
     @property
     def question(self) -> Question:
@@ -56,7 +59,7 @@ class Confirmation:
         AuditTrail(folder).require("permit-confirmed", actor=caller(), **fields, digest=self.decision.content)
         sign_off.first_approvals.remove(self.decision)
         journal_of(folder).update(self._new_entries)
-        return Outcome(b"", True, 0, True, "", "")
+        return Outcome(b"", True, 0, True, "", "", self.notes)
 
     def _new_entries(self, journal: Journal) -> Iterator[Entry]:
         self._require_unchanged(journal)
@@ -74,8 +77,8 @@ class Confirmation:
             )
 
 
-def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...]) -> Confirmation:
-    """Describe the entries that confirm a permit."""
+def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...], claims: Sequence[Permit]) -> Confirmation:
+    """Describe the entries that confirm a permit. `claims` has everything that waits for confirmation."""
     content = _content(journal, entries)
     rows = _rows(journal, permit)
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
@@ -92,10 +95,12 @@ def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...]) -> Con
         rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
     if (stop := journal.stop(permit.name)) is not None:
         rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
+    notes = tuple(map(one_line, consequences(journal, permit, claims)))
+    rows += [("effect", note) for note in notes]
     rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
     title = f"confirmation of {label_of(permit.name)}"
     decision = Decision(kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content)
-    return Confirmation(permit, entries, decision)
+    return Confirmation(permit, entries, decision, notes)
 
 
 def trail_fields(permit: Permit) -> dict[str, object]:

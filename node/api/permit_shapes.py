@@ -17,7 +17,9 @@ class PermitSummary(TypedDict):
     """Data sets as `owner/name`, and files by their path in the member's folder."""
     recipients: list[str]
     blocked: list[str]
-    """The recipients that get nothing now, because their keys are unconfirmed or stopped."""
+    """The recipients that are stopped, have unconfirmed keys, are barred from a rule, or lack a budget's key."""
+    notes: list[str]
+    """Why it waits, or allows less than its terms say."""
     expires_ms: int | None
     epsilon: float | None
     """The limit on privacy spending, at `delta`."""
@@ -48,8 +50,10 @@ class PermitChange(TypedDict):
 
 
 class PermitRelease(TypedDict):
-    """Something that has left this member under a permit, or was counted against it."""
+    """Something that has left this member under a permit, or the privacy cost of a query."""
 
+    what: str
+    """A description for people."""
     slot: str
     time_ms: int
     epsilon: float | None

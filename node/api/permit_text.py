@@ -1,14 +1,16 @@
 """Permits as JSON documents and as text. Any of their texts may be forged, so each becomes one printable line."""
 
+import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import asdict
 from functools import lru_cache
 from typing import Final
 
+from node.api.permit_notes import held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.api.privacy import DELTA_MAX, DELTA_MIN
-from node.app.folder.permits.access_rules import GRANTS
+from node.app.folder.permits.access_rules import FETCHES, GRANTS
 from node.app.folder.permits.approvals import option_rows, options_of
 from node.app.folder.permits.overview import Item
 from node.app.folder.permits.shown import RuleOptions
@@ -26,6 +28,20 @@ Row = tuple[str, str]
 
 RELEASES_MAX: Final = 100
 CACHED_MAX: Final = 4_096
+_BOOKKEEPING: Final = re.compile(
+    rf"({GRANTS}|{FETCHES}|proposal of study) .*|.* up to \d+|job \w+ (ended|result)|task \w+ read .*"
+)
+"""The slots that let nothing out, such as the counts that come from the ledger."""
+_PIN: Final = r"job (\w{8})\w* terms"
+_DESCRIPTIONS: Final = {
+    r"version (\d+) under \w+": "the key of version {0}, which lets the recipient fetch and read its rows",
+    r"replica \S+ (\d+) \S+": "the encrypted replica of version {0}",
+    _PIN: "the privacy cost of {job} {0}",
+    r"job (\w{8})\w* round 0 input": "statistics for {job} {0}",
+    r"job (\w{8})\w* round (\d+) input": "the contribution to round {1} of {job} {0}",
+    r"job (\w{8})\w* round (\d+) commitment \d+": "the checksum and any metrics for round {1} of {job} {0}",
+    r"task (\w{8})\w* data set \d+": "the use of a data set by task {0}",
+}
 
 
 def one_line(text: str) -> str:
@@ -38,6 +54,7 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
     permit = item.permit
     stop = journal.stop(permit.name)
     blocked = [org for org in permit.orgs if org in replaced or journal.stop(Name.of(Kind.MEMBER, org))]
+    blocked += [org for org, _ in held_back(journal, item)]
     summary: PermitSummary = {
         "id": permit.name.id,
         "kind": permit.name.kind.name.lower(),
@@ -45,7 +62,8 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
         "title": one_line(permit.title),
         "data": [one_line(data) for data in _data(permit)],
         "recipients": [one_line(org) for org in permit.orgs],
-        "blocked": [one_line(org) for org in blocked],
+        "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
+        "notes": [one_line(note) for note in notes_of(journal, item)],
         "expires_ms": permit.expires_ms or None,
         "epsilon": None,
         "spent_epsilon": None,
@@ -69,8 +87,7 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
 def details_of(journal: Journal, item: Item, replaced: Collection[str]) -> PermitDetails:
     """The summary with the terms, the history and the latest releases."""
     permit = item.permit
-    # The entry that counts a grant for the access rules lets nothing out.
-    releases = [release for release in journal.releases(permit.name) if not release.slot.startswith(f"{GRANTS} ")]
+    releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
     return {
         **summary_of(journal, item, replaced),
         "terms": dict(term_rows(permit)),
@@ -105,6 +122,7 @@ def summary_rows(permit: PermitSummary) -> list[Row]:
         ("recipients", recipients_text(permit)),
         ("expires", iso(permit["expires_ms"]) if permit["expires_ms"] else ""),
         ("spent", limits_text(permit)),
+        *(("note", note) for note in permit["notes"]),
     ]
     return [(label, text) for label, text in rows if text]
 
@@ -131,7 +149,7 @@ def _terms(permit: Permit) -> Iterator[Row]:
         case Kind.GRANT:
             basis = decode(access.Basis, permit.terms)
             if access.releases_rows(basis):
-                yield "effect", "The recipient can fetch the raw rows of all versions, and their keys."
+                yield "effect", "While it is in force, it covers the raw rows of all versions, and their keys."
             else:
                 yield "effect", "The recipient cannot fetch the rows."
             yield "under agreement", (basis.agreement or b"").hex()
@@ -188,10 +206,29 @@ def _event(entry: Permit | Stop) -> str:
     return "ended" if entry.keeps_results else "stopped"
 
 
+def _is_listed(release: Release, permit: Permit) -> bool:
+    if re.fullmatch(_PIN, release.slot):
+        return _cost(release, permit) > 0
+    return _BOOKKEEPING.fullmatch(release.slot) is None
+
+
+def _cost(release: Release, permit: Permit) -> int:
+    return sum(charge.amount for charge in release.charges if charge.account == privacy_account(permit))
+
+
+def _description(release: Release) -> str:
+    job = "query" if release.permit.kind is Kind.STUDY else "job"
+    for pattern, text in _DESCRIPTIONS.items():
+        if match := re.fullmatch(pattern, release.slot):
+            return text.format(*match.groups(), job=job)
+    return release.slot
+
+
 def _release(release: Release, permit: Permit) -> PermitRelease:
-    cost = sum(charge.amount for charge in release.charges if charge.account == privacy_account(permit))
+    cost = _cost(release, permit)
     epsilon = _epsilon(cost, _delta(permit)) if cost else None
-    return {"slot": one_line(release.slot), "time_ms": release.time_ms, "epsilon": epsilon}
+    what = one_line(_description(release))
+    return {"what": what, "slot": one_line(release.slot), "time_ms": release.time_ms, "epsilon": epsilon}
 
 
 def _delta(permit: Permit) -> float:

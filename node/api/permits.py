@@ -12,6 +12,7 @@ from node.api.approvals import commenting
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.permit_confirmation import Confirmation, prepare, trail_fields
+from node.api.permit_notes import pause_notes
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.permit_text import details_of, one_line, summary_of
 from node.api.requests import BARS_AUTOMATIC
@@ -41,6 +42,11 @@ _STILL_SHOWN: Final = (
     "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. The daemon's log "
     "says why the ledger refused the withdrawal."
 )
+_ALLOW_AGAIN: Final = {
+    Kind.STUDY: "to continue it, run: lepton study amend {id}",
+    Kind.JOB: "to train again, propose a new job",
+    Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
+}
 _EFFECTS: Final = {
     Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: lepton permit confirm {id}",
     Kind.GRANT: BARS_AUTOMATIC,
@@ -105,7 +111,10 @@ class Permits:
             with self._view() as view:
                 items = [item for item in view.items() if all or _is_current(item)]
                 replaced = view.replaced
-                return [summary_of(view.shown.journal, item, replaced) for item in items], view.is_complete
+                summaries = [summary_of(view.shown.journal, item, replaced) for item in items]
+                for item, summary in zip(items, summaries, strict=True):
+                    summary["notes"] += pause_notes(self._folder, item)
+                return summaries, view.is_complete
 
         permits, is_complete = await run_in_thread(read)
         if not is_complete:
@@ -119,7 +128,9 @@ class Permits:
             with self._view() as view:
                 items = view.find(permit)
                 item = next((item for item in items if item.state == "active"), items[0])
-                return details_of(view.shown.journal, item, view.replaced)
+                found = details_of(view.shown.journal, item, view.replaced)
+                found["notes"] += pause_notes(self._folder, item)
+                return found
 
         details = await run_in_thread(read)
         if details["kind"] == "study" and "options" in details["terms"]:
@@ -189,6 +200,9 @@ class Permits:
         with self._view() as view:
             item = view.find(prefix)[0]
             name = item.permit.name
+            if name.kind in _ALLOW_AGAIN and item.state not in ("active", "unconfirmed"):
+                advice = _ALLOW_AGAIN[name.kind].format(id=name.id[:12])
+                raise InvalidArgument(f"{label_of(name)} is no longer in force, and cannot be confirmed; {advice}")
             if name.kind in (Kind.JOB, Kind.STUDY):
                 kind = name.kind.name.lower()
                 raise InvalidArgument(
@@ -205,7 +219,7 @@ class Permits:
                     f"{label_of(name)} is {item.state}, and does not wait for confirmation; to see what does: "
                     "lepton permit list"
                 )
-            return prepare(view.shown.journal, permit, tuple(confirmation(view.shown, permit)))
+            return prepare(view.shown.journal, permit, tuple(confirmation(view.shown, permit)), view.claims)
 
     def _write_stops(self, prefix: str, why: str) -> builtins.list[tuple[Permit, Withdrawal | None]]:
         """Stop everything with this id, and return it with the calls that tell the ledger."""

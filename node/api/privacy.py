@@ -225,4 +225,6 @@ def _in_epsilon(budget: LedgerBudget) -> PrivacyBudget:
     if "own_limit" in budget:
         shown["own_limit"] = budget["own_limit"]
         shown["own_spent"] = budget["own_spent"]
+        own_remaining = max(budget["own_limit"] - budget["own_spent"], 0)
+        shown["next_epsilon"] = min(shown["next_epsilon"], largest_epsilon(own_remaining, delta))
     return shown

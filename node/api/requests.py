@@ -133,7 +133,8 @@ def grant_effect(request: Request) -> str:
     if parse_operation(request["operation"]) in access.ROW_OPERATIONS:
         return (
             f"A download or train grant shares the raw data: {request['requester']} can fetch the whole data set and "
-            "its key. Revoking the grant does not recall data that was already fetched."
+            "its key, unless a privacy budget withholds the key. Revoking the grant does not recall data that was "
+            "already fetched."
         )
     return (
         f"The rows stay here: {request['requester']} cannot fetch them. "

@@ -160,7 +160,8 @@ def exclude(
     done = f"Removed {counted(result.rows, 'row')}" if result.rows else "Removed no rows"
     print_text(f"{done}. Version {result.version} of {name} has none of the excluded persons.")
     if result.stopped:
-        print_text(f"Stopped at this member: {', '.join(result.stopped)}. To see what waits for you: lepton status")
+        uses = ", ".join(result.stopped)
+        print_text(f"Paused or stopped at this member: {uses}. To see what waits for you: lepton status")
 
 
 @commands.command()

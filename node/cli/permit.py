@@ -111,6 +111,9 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
     ]
     columns = [column for column in rows[0] if any(row[column] for row in rows)]
     print_table(title, columns, [[row[column] for column in columns] for row in rows])
+    for permit in permits:
+        for note in permit["notes"]:
+            print_text(f"{permit['id'][:12]}: {note}")
 
 
 def _print_entries(details: PermitDetails) -> None:
@@ -120,7 +123,7 @@ def _print_entries(details: PermitDetails) -> None:
     ]
     if changes:
         print_table("History", ["time", "event", "person", "ε", "reason"], changes)
-    releases = [(iso(release["time_ms"]), release["slot"], release["epsilon"]) for release in details["releases"]]
+    releases = [(iso(release["time_ms"]), release["what"], release["epsilon"]) for release in details["releases"]]
     if releases:
         print_table(
             f"Releases (the last {len(releases)} of {details['release_count']:,})", ["time", "what", "ε"], releases

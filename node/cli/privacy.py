@@ -134,7 +134,11 @@ def _cells(use: JobUse) -> tuple[str, str, str, str]:
 
 def _print_budget(entry: PrivacyBudget) -> None:
     data, remaining = entry["data"], 1 - entry["spent"] / entry["limit"]
-    print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}{_per(entry['unit'])}")
+    source = ""
+    if "own_limit" in entry:
+        remaining = min(remaining, max(entry["own_limit"] - entry["own_spent"], 0) / entry["limit"])
+        source = "" if entry["own_limit"] == entry["limit"] else " on the ledger"
+    print_text(f"{data}: budget ε = {entry['epsilon']:g} at δ = {entry['delta']:g}{_per(entry['unit'])}{source}")
     print_text(f"Spent ε = {entry['spent_epsilon']:g}. {remaining:.0%} remains: {further_jobs(entry['next_epsilon'])}.")
     if "own_limit" in entry:
         limit = epsilon_of(entry["own_limit"], entry["delta"])

@@ -30,6 +30,7 @@ async def test_a_study_resumes_on_its_own_data_set(tmp_path):
         await assert_results_lack(bench, range(10))
         await member.data.exclude("rows", column="id", ids=[30])
         assert (await member.studies.get(study))["paused"]
+        assert "The study is paused" in (await member.permits.show(study))["notes"][0]
 
 
 async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_path):

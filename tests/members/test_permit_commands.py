@@ -88,6 +88,9 @@ async def test_a_stopped_budget_stays_at_zero(tmp_path):
         await cluster.until(lambda: privacy.budget(cluster[M1].up.store.state, DATA).limit == 1)
         assert journal_of(cluster[M1].folder).read().budget(DATA).limit == 0
         assert (await only(member, "budget"))["epsilon"] == 0
+        assert " 0% remains: nothing is left" in await command(cluster, "privacy", "show", "rows")
+        assert (await only(member, "grant"))["blocked"] == [M2]
+        assert "The key is withheld" in await command(cluster, "permit", "list")
 
 
 async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path):
@@ -104,6 +107,26 @@ async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path
         assert outcome.notes[0].endswith(f"lepton permit stop {id_[:12]}")
         assert (await member.contracts.get("open"))["history"][-1]["data"] == []
         assert (await only(member, "rule"))["state"] == "stopped"
+        with pytest.raises(InvalidArgument, match="lepton contract upgrade"):
+            await member.permits.confirm(rule["id"])
+
+
+async def test_a_bar_is_explained_and_lifting_it_names_the_waiting_requests(tmp_path):
+    questions = []
+    async with granted(tmp_path, confirm=questions.append) as (cluster, member, id_):
+        rule_set = rules.RuleSet("open", ("rows",), (), (), rules.Otherwise(rules.Outcome.ALLOW, "Open."))
+        await say(cluster, M1, "rules", "deploy", rules.Deploy(rule_set))
+        await member.permits.stop(id_)
+        request = await say(cluster, M2, "access", "request", access.Ask(DATA, "other", Operation.DOWNLOAD, None, ""))
+        await cluster.until(lambda: cluster[M1].up.backend.status()["unconfirmed"])
+
+        assert (await only(member, "rule"))["blocked"] == [M2]
+        assert "m2 is barred" in (await member.permits.show(request.hex()))["notes"][0]
+        (note,) = (await member.permits.confirm((await only(member, "automatic"))["id"])).notes
+
+        assert request.hex()[:12] in note
+        assert f"effect: {note}" in questions[-1].notes
+        assert (await only(member, "rule"))["blocked"] == []
 
 
 async def test_a_stopped_member_is_blocked_until_its_keys_are_confirmed(tmp_path):
@@ -298,6 +321,8 @@ async def test_after_losing_the_journal_a_grant_is_confirmed_with_its_agreement(
 
             assert "also confirms (conditions): Cite." in questions[0].notes
             assert (await fetched(cluster[M2], DATA))["state"] == "here"
+            (release,) = (await member.permits.show(id_.hex()))["releases"]
+            assert release["what"].startswith("the key of version 1")
             await member.permits.stop(agreement.hex())
             assert await member.permits.list() == []
 

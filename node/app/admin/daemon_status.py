@@ -77,6 +77,8 @@ class DaemonInfo:
     cluster: Cluster | None = None
     unfit_tasks: dict[str, str] = field(default_factory=dict)
     """By task id, why the cluster cannot run a waiting task's items."""
+    unconfirmed: int = 0
+    """How many permits wait for confirmation."""
 
 
 def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
@@ -103,6 +105,7 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         compute_error=status.get("compute_error"),
         cluster=status.get("cluster"),
         unfit_tasks=status.get("unfit_tasks", {}),
+        unconfirmed=len(status.get("unconfirmed", ())),
     )
 
 

@@ -118,6 +118,7 @@ class Transfers:
             raise OperatorRefusal(
                 f"{self._org} has no valid permission to fetch {data}; "
                 + (
+                    "if a request was refused or revoked, `lepton data requests` shows why. For a new grant, "
                     f"ask its owner: lepton data request {data} --operation download --purpose ..."
                     if pending_id is None
                     else f"its owner has not decided request {pending_id.hex()[:8]} yet: lepton data requests"

@@ -44,7 +44,10 @@ class Refusal(enum.Enum):
     EGRESS = "this member's egress policy does not allow this job"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
-    OTHER_KEY = "this member has not confirmed a recipient's keys; its operator can check with: lepton permit list"
+    OTHER_KEY = (
+        "this member has stopped a recipient, or has not confirmed a recipient's keys; its operator can check with: "
+        "lepton permit list --all"
+    )
     KEY_WITHHELD = "the data set has a privacy budget, and its owner has not released the key to that recipient"
     NOT_PRIVATE = "the data set has a privacy budget, but this use is not differentially private"
     OTHER_UNIT = "the privacy unit differs from that of the data set's budget"

@@ -10,7 +10,7 @@ from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.network import links, ports, rotation_advice
 from node.app.admin.doctor.outbound import admission, dns, proxy
-from node.app.admin.doctor.permits import damaged_journal
+from node.app.admin.doctor.permits import damaged_journal, unconfirmed_permits
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
@@ -56,6 +56,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         compute,
         waiting,
         damaged_journal,
+        unconfirmed_permits,
         missing_data,
         released_data,
         sources,

@@ -26,3 +26,10 @@ def damaged_journal(snapshot: Snapshot) -> Iterator[Finding]:
     if snapshot.journal_error is not None:
         advice = "stop the daemon, and follow docs/permits.md#if-the-journal-is-damaged-or-lost"
         yield Finding("permits", Severity.PROBLEM, snapshot.journal_error, advice)
+
+
+def unconfirmed_permits(snapshot: Snapshot) -> Iterator[Finding]:
+    """Other members may be waiting for them."""
+    if snapshot.daemon is not None and snapshot.daemon.unconfirmed:
+        message = f"permits that wait for confirmation: {snapshot.daemon.unconfirmed:,}"
+        yield Finding("permits", Severity.WARNING, message, f"review them: {snapshot.lepton} permit list")
