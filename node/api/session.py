@@ -184,12 +184,13 @@ class Session:
         """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""
         # Imported lazily: they load every contract.
         from node.app.daemon.consent.pending import PendingState
+        from node.app.folder.permits.store import journal_of
         from node.edge.storage import SqliteReader
 
         folder = Folder(self.folder)
         with suppress(OSError), closing(SqliteReader(folder.ledger, frozen=True)) as state:
             pending = PendingState(self.settings.org_id, Digest(bytes(32)), state, WithdrawalFiles(folder))
-            return pending.has_effect(withdrawal), pending.is_request_to_finish(withdrawal)
+            return pending.has_effect(withdrawal), pending.is_request_to_finish(withdrawal, journal_of(folder).read())
         return False, False
 
     async def lookup(self, topic: topics.Topic[list[T]], **arguments: Any) -> list[T]:

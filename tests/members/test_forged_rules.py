@@ -136,3 +136,13 @@ async def test_planned_version_replaces_the_rule_whatever_the_ledger_schedules(n
     assert await net.refusal(await net.request()) == NO_PERMIT
     # A ledger that shows a higher number can end the new version, like any permit.
     assert await net.refusal(await net.request("south"), "south") == (NO_PERMIT if is_renumbered else None)
+
+
+async def test_forged_text_under_the_rules_own_digest_grants_nothing(net):
+    # No other test has this rule, because the contract's cache outlasts a test.
+    await deploy(net, "requester == 'nobody at all'")
+    await net.forger.change("rules/version/west/door/00000001", rules.Version, rules=rule_set("true"))
+    # As after a restart.
+    rules.compiled._CACHE.clear()
+
+    assert await net.refusal(await net.request()) == NO_PERMIT

@@ -1,6 +1,8 @@
 """Task requests between members: runners fetch inputs from the owner, and the owner fetches their results."""
 
 import asyncio
+import hashlib
+import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -103,10 +105,23 @@ class Serving:
     def _result(self, asker: OrgId, request: TaskResult) -> Chunks:
         return _file(self._task_store.run_result(RangeId(request.task, request.start)))
 
-    def _result_file(self, asker: OrgId, request: TaskResultFile) -> Chunks:
-        return _file(
-            self._task_store.run_file(RangeId(request.task, request.start), request.index, Path(request.name).name)
-        )
+    async def _result_file(self, asker: OrgId, request: TaskResultFile) -> Chunks:
+        try:
+            content = await asyncio.to_thread(self._released_file, request)
+        except (OSError, LookupError, ValueError) as error:
+            raise BulkRefused("this member no longer has the file, or has not released it") from error
+        yield content
+
+    def _released_file(self, request: TaskResultFile) -> bytes:
+        """Only what the released results list has passed the size limit and the review, whatever the ledger shows."""
+        range_id = RangeId(request.task, request.start)
+        # This member wrote the document, so the quick parser is safe.
+        items = json.loads(self._task_store.run_result(range_id).read_bytes())["items"]
+        listed = items[request.index]["files"][request.name]
+        content = self._task_store.run_file(range_id, request.index, Path(request.name).name).read_bytes()
+        if hashlib.sha256(content).hexdigest() != listed:
+            raise ValueError("the file has changed since its release")
+        return content
 
 
 async def _file(path: Path) -> Chunks:

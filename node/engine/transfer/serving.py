@@ -193,6 +193,7 @@ class Server:
         yield b"".join(stored.digests)
 
     async def _chunks(self, asker: OrgId, request: ChunksRequest) -> Chunks:
+        claimed = self._claimed_version(request.claim)
         stored = await self._stored_version(request.claim)
         if not 0 <= request.start < request.stop <= min(len(stored.digests), request.start + RUN_CHUNKS_MAX):
             raise BulkRefused(
@@ -200,9 +201,13 @@ class Server:
             )
         for index in range(request.start, request.stop):
             try:
-                yield await asyncio.to_thread(stored.place.get, stored.digests[index], sealed_bytes_max(index))
+                chunk = await asyncio.to_thread(stored.place.get, stored.digests[index], sealed_bytes_max(index))
             except FileNotFoundError:
                 raise BulkRefused(f"chunk {index} is missing from this member's storage") from None
+            # The access check reads the fetch again, so it must still be about these chunks.
+            if self._claimed_version(request.claim) != claimed:
+                raise BulkRefused("the ledger's record of the fetch has changed")
+            yield chunk
 
     async def _stored_version(self, claim: Claim) -> StoredVersion:
         data, number = self._claimed_version(claim)

@@ -81,14 +81,17 @@ class Withdrawals(Capability):
 
     async def _submit(self, withdrawal: Withdrawal, wait_s: float | None) -> Outcome:
         call = withdrawal.contract, withdrawal.method, withdrawal.payload
-        if self._pending.is_request_to_finish(withdrawal):
+        if self._recorder.is_request_to_finish(withdrawal):
             return await self._transactions.submit(*call, wait_s)
         ends_a_permit = self._recorder.ends_a_permit(withdrawal)
         has_effect = ends_a_permit or self._pending.has_effect(withdrawal)
         # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
         if not (self._pending.is_valid(withdrawal) if withdrawal.is_proposers else has_effect) and self._has_quorum():
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
-            if (outcome := await self._transactions.submit(*call, wait_s)).final or wait_s is None:
+            outcome = await self._transactions.submit(*call, wait_s)
+            if outcome.accepted:
+                self._recorder.record_accepted(withdrawal)
+            if outcome.final or wait_s is None:
                 return outcome
             wait_s = None
         is_in_force = ends_a_permit or (withdrawal.is_budget and has_effect)

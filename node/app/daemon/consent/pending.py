@@ -5,12 +5,14 @@ The contracts themselves compute it, so every permission check that reads this s
 
 from collections.abc import Iterator
 
+from node.app.folder.permits.approvals import has_other_terms
 from node.app.folder.withdrawals import Stored, Withdrawal, WithdrawalFiles
 from node.base.codec import DecodeError, encode
 from node.base.crypto import verify
 from node.base.ports import StateReader
 from node.base.top_levels import TopLevels
 from node.base.types import Digest, Height, OrgId, Signature, Transaction, TransactionBody
+from node.core.permits import Journal
 from node.ledger import system
 from node.ledger.apply import run_transaction
 from node.ledger.audit import payload_of
@@ -75,13 +77,13 @@ class PendingState:
         """Whether the committed state has anything that the call takes back."""
         return any(map(self.is_valid, (withdrawal, *self.follow_ups(withdrawal))))
 
-    def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
+    def is_request_to_finish(self, withdrawal: Withdrawal, journal: Journal) -> bool:
         """Whether the call stops an exact job. That needs more sums, and repeating it would discard the model."""
         if (withdrawal.contract, withdrawal.method) != ("training", "stop"):
             return False
         call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
         job = training.job(view(self.committed, training.CONTRACT), call.job)
-        return job is not None and job.exact
+        return job is not None and job.exact and not has_other_terms(journal, job)
 
     def follow_ups(self, withdrawal: Withdrawal) -> Iterator[Withdrawal]:
         """Further calls that carry out the same decision, where they are valid.

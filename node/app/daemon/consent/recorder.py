@@ -48,12 +48,19 @@ class Recorder:
 
     def withdraw(self, withdrawal: Withdrawal) -> None:
         """Put a withdrawal into force, and queue it. A budget may also be higher than before. Raises `OSError`."""
-        file = journal_of(self.folder)
-        is_overtaken = any(stop.name.kind is Kind.BUDGET for stop in later_stops())
+        budget = self._budget_of(withdrawal)
         withdraw(self.folder, self.org, self.pending.committed, withdrawal)
-        if withdrawal.is_budget and not is_overtaken and self.pending.is_valid(withdrawal):
-            call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
-            file.update(lambda journal: [self._dated(requested_budget(self._before(journal), call))])
+        if budget and self.pending.is_valid(withdrawal):
+            journal_of(self.folder).append(*budget)
+
+    def record_accepted(self, withdrawal: Withdrawal) -> None:
+        """Put a withdrawal into force that looked like a mistake, but that a block has accepted. Raises `OSError`."""
+        budget = self._budget_of(withdrawal)
+        journal_of(self.folder).update(lambda journal: [*stops_of(self._before(journal), withdrawal), *budget])
+
+    def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
+        """Whether the call only asks an exact job to end."""
+        return self.pending.is_request_to_finish(withdrawal, journal_of(self.folder).read())
 
     def warnings(self, withdrawal: Withdrawal) -> tuple[str, ...]:
         """What the call will leave in force, against the operator's likely intent."""
@@ -110,7 +117,17 @@ class Recorder:
             return may_consent(journal, body.contract, body.method)
         # A queued one has its entries, and is submitted many times.
         is_queued = any(stored.withdrawal == withdrawal for stored in self.pending.stored)
-        return not is_queued and not self.pending.is_request_to_finish(withdrawal)
+        return not is_queued and not self.is_request_to_finish(withdrawal)
+
+    def _budget_of(self, withdrawal: Withdrawal) -> list[Entry]:
+        """The permit for the budget that the call sets, unless a stop has overtaken it."""
+        if not withdrawal.is_budget:
+            return []
+        call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+        budget = requested_budget(self._before(journal_of(self.folder).read()), call)
+        if any(stop.name == budget.name for stop in later_stops()):
+            return []
+        return [self._dated(budget)]
 
     def _before(self, journal: Journal) -> Shown:
         return Shown(self.org, self.pending.committed, journal)

@@ -5,6 +5,7 @@ Only the request comes from the ledger. The rule, the agreement, the counts and 
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import lru_cache
 
 from node.app.folder.permits.shown import RuleOptions, Shown
 from node.base.codec import decode
@@ -14,7 +15,7 @@ from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.rules.compiled import ready
+from node.ledger.contracts.rules.compiled import CACHED_MAX
 from node.ledger.system import head
 
 GRANTS, FETCHES = "grants", "fetches"
@@ -76,7 +77,7 @@ def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version
     agreement = _agreement(journal, basis, now_ms)
     if basis.agreement is not None and agreement is None:
         return False
-    rule_set, options = decode(rules.RuleSet, rule.terms), decode(RuleOptions, rule.options)
+    options = decode(RuleOptions, rule.options)
     registered = options.data[rule.data.index(basis.data)]
     facts = rules.Facts(
         requester=basis.recipient,
@@ -93,10 +94,16 @@ def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version
         ),
     )
     try:
-        compiled = ready(rules.rules_digest(rule_set), lambda: rule_set)
+        compiled = _compiled(rule.terms)
     except rules.BrokenRules:
         return False
     return compiled.decide(facts, rule.family, options.number).outcome is rules.Outcome.ALLOW
+
+
+@lru_cache(CACHED_MAX)
+def _compiled(terms: bytes) -> rules.Compiled:
+    """Not from the contract's cache, which a forged ledger can fill with other rules under the same digest."""
+    return rules.compile_rules(decode(rules.RuleSet, terms))
 
 
 def _agreement(journal: Journal, basis: access.Basis, now_ms: int) -> rules.AgreementFacts | None:

@@ -157,6 +157,9 @@ class Statistics(Algorithm):
             raise LearnerError("This member's stored input to round 0 is invalid.")
 
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+        if statistics.keys() != set(self.job.terms.participants):
+            # Leaving a site out would drop its demands.
+            raise LearnerError("The ledger's round 0 lacks the input of a data owner.")
         own_cells = self._study.owners_changed or any(blob.endswith(OWN_CELLS) for blob in statistics.values())
         header = salt_line(*(statistics[org] for org in sorted(statistics)))
         if self._is_private:

@@ -1,0 +1,67 @@
+"""A ledger that misreports this member's own work gets no held file, and cannot swallow a stop."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.app.folder.withdrawals import Withdrawal
+from node.base.codec import encode
+from node.engine.tasks.requests import TaskResultFile
+from node.ledger.contracts import training
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.tasks.types import ItemRange, Run
+from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.testing.cluster import Cluster
+from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
+from tests.tools.forgery import forging, refusal
+from tests.tools.sharing import PURPOSE, add_rows, client, grant, say
+
+pytestmark = pytest.mark.slow
+
+WAIT_S = 120
+COPYING = """
+import shutil
+
+def run(item, data, config):
+    shutil.copyfile(data, config["out"] + "/rows.csv")
+    return 1
+"""
+
+
+async def test_task_file_is_served_only_after_its_review(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        await owner.privacy.set_budget("patients", epsilon=8)
+        await grant(cluster, DATA, M2, Operation.COMPUTE)
+        (program := tmp_path / "copying.py").write_text(COPYING)
+        await owner.programs.allow(program)
+        (file := tmp_path / "task.toml").write_text(f'program = "copying.py"\npurpose = "{PURPOSE}"\ndata = ["{DATA}"]')
+        async with client(cluster[M2]) as requester:
+            id_ = (await requester.tasks.run(file)).transaction
+        await cluster.until(owner.tasks.waiting, WAIT_S)
+        request = TaskResultFile(id_, 0, 0, "rows.csv")
+
+        with forging(cluster, M2) as forger:
+            await forger.change(f"tasks/range/{id_.hex()}/0000000", ItemRange, runs=(Run(M1, False, bytes(32)),))
+
+        assert "has not released it" in await refusal(cluster[M1], M2, request)
+        await cluster.kill(M2)
+        owner.tasks.release(id_.hex())
+        assert await refusal(cluster[M1], M2, request) is None
+
+
+async def test_job_stop_is_a_withdrawal_although_the_ledger_calls_the_job_exact(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M2]) as proposer:
+        await add_rows(cluster, "m2/patients", ROWS, tmp_path)
+        job = await propose(cluster)
+        id_ = bytes.fromhex(job)
+        await proposer.jobs.approve(job, data_set="patients")
+        await say(cluster, M1, "training", "approve", training.Approve(id_, bytes(32), 10))
+        exact = NamedTerms(named_terms(replace(job_of(cluster, job).options, exact=True)))
+        with forging(cluster, M1) as forger:
+            await forger.write({f"training/terms/{job}": exact})
+
+        stop = Withdrawal("training", "stop", encode(training.Stop(id_)))
+
+        assert job_of(cluster, job).exact
+        assert not cluster[M2].up._recorder.is_request_to_finish(stop)
