@@ -1,5 +1,6 @@
 """A ledger that misreports this member's own work gets no held file, and cannot swallow a stop."""
 
+from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -11,6 +12,7 @@ from node.ledger.contracts import training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.tasks.types import ItemRange, Run
 from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
 from tests.tools.forgery import forging, refusal
@@ -28,7 +30,8 @@ def run(item, data, config):
 """
 
 
-async def test_task_file_is_served_only_after_its_review(tmp_path):
+@asynccontextmanager
+async def held_task(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         await owner.privacy.set_budget("patients", epsilon=8)
@@ -39,6 +42,27 @@ async def test_task_file_is_served_only_after_its_review(tmp_path):
         async with client(cluster[M2]) as requester:
             id_ = (await requester.tasks.run(file)).transaction
         await cluster.until(owner.tasks.waiting, WAIT_S)
+        yield cluster, owner, id_
+
+
+async def test_held_result_cannot_be_replaced_by_running_the_task_again(tmp_path):
+    async with held_task(tmp_path) as (cluster, owner, id_), client(cluster[M2]) as requester:
+        store = owner.tasks._task_store
+        with forging(cluster, M2) as forger:
+            before = forger.entries("tasks")
+            await requester.tasks.stop(id_.hex())
+            await cluster.until(lambda: not store.waiting(), WAIT_S)
+            await forger.reset(before, "tasks")
+
+        await cluster.until(store.waiting, WAIT_S)
+
+        (item,) = store.to_review(*store.waiting())
+        assert (item["value"], item["files"]) == (None, [])
+        assert "already held a result" in item["failure"]
+
+
+async def test_task_file_is_served_only_after_its_review(tmp_path):
+    async with held_task(tmp_path) as (cluster, owner, id_):
         request = TaskResultFile(id_, 0, 0, "rows.csv")
 
         with forging(cluster, M2) as forger:
@@ -65,3 +89,34 @@ async def test_job_stop_is_a_withdrawal_although_the_ledger_calls_the_job_exact(
 
         assert job_of(cluster, job).exact
         assert not cluster[M2].up._recorder.is_request_to_finish(stop)
+
+
+async def test_hidden_budget_still_refuses_the_approval_of_a_job_without_privacy(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        await owner.privacy.set_budget("patients", epsilon=1)
+        await cluster.until_height(cluster[M1].height)
+        with forging(cluster, M2) as forger:
+            await forger.reset({}, "privacy")
+        job = await propose(cluster)
+
+        with pytest.raises(DaemonRefused, match="has a privacy budget"):
+            await owner.jobs.approve(job, data_set="patients")
+
+        assert job_of(cluster, job).approvals == ()
+
+
+async def test_forged_fingerprint_does_not_drop_the_hints_of_an_approval(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        job = await propose(cluster)
+        id_ = bytes.fromhex(job)
+        with forging(cluster, M2) as forger:
+            before = forger.entries("training")
+            await cluster.until_height(
+                (await owner.jobs.approve(job, data_set="patients", read_as=["day-first"])).height
+            )
+            await forger.reset(before, "training")
+            await forger.call(M1, "training", "approve", training.Approve(id_, bytes(32), 10))
+
+        assert "day-first" in await cluster[M1].up._gate.rows.read_as(id_)

@@ -36,6 +36,7 @@ from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
+from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
 from node.app.folder.sign_off import SignOff
@@ -66,8 +67,9 @@ from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import Present
-from node.ledger.contracts.training import TRAINING, JobTerms
+from node.ledger.contracts.training import TRAINING, JobView
 from node.ledger.contracts.training import job as training_job
+from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal
 from node.programs.output import printable
 
@@ -136,8 +138,8 @@ class MemberNode(LedgerNode):
             key,
             self._cluster,
             self._participants_of,
-            lambda id_: self._terms_of(id_).recipe,
-            lambda id_: self._terms_of(id_).rounds,
+            lambda id_: self._approved_job(id_).terms.recipe,
+            lambda id_: self._approved_job(id_).terms.rounds,
             rows.read_as,
         )
         sealer = FileSealer(*self._keys.data)
@@ -333,13 +335,15 @@ class MemberNode(LedgerNode):
         return withdrawals, upkeep
 
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
-        job = training_job(view(self.store.state, TRAINING.name), id_)
-        return () if job is None else proposed_participants(job.terms.participants, (left.org for left in job.left_out))
+        job = self._approved_job(id_)
+        return proposed_participants(job.terms.participants, (left.org for left in job.left_out))
 
-    def _terms_of(self, id_: Digest) -> JobTerms:
+    def _approved_job(self, id_: Digest) -> JobView:
+        """The learner reads the job again after the gate has checked it. Raises `LearnerError`."""
         job = training_job(view(self.store.state, TRAINING.name), id_)
-        assert job is not None, "only jobs on the ledger are approved or trained"
-        return job.terms
+        if job is None or has_other_terms(self.journal.read(), job):
+            raise LearnerError(OTHER_TERMS)
+        return job
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
         work, limits = engine_of(self._settings, self._cluster), self._settings.tasks

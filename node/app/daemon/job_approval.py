@@ -17,6 +17,8 @@ from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.exclusions import zeroed_hints
 from node.app.folder.permits.approvals import approval_in, keep_approval, read_selection
 from node.app.folder.permits.reapprovals import why_other_data
+from node.app.folder.permits.shown import ADOPTED
+from node.app.folder.permits.store import journal_of
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.selections import SelectedDataSet
@@ -26,7 +28,7 @@ from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import ZEROED, as_options
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.egress import NO_LIMITS, EgressPolicy
@@ -141,7 +143,7 @@ class Approvals:
         self._require_not_approved(job)
         self._require_acceptable(job)
         charge = self._charge(job, data)
-        self._require_confirmed_unit(job, unit, privacy.unit_of(self._state, data))
+        self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
         own = approval_in(job, self._org)
         number = None if own is None else await self._chooser.number_of(data, own.data)
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
@@ -211,6 +213,13 @@ class Approvals:
             )
         if (why := why_inconsistent(job) or self._why_not(job)) is not None:
             raise OperatorRefusal(why)
+
+    def _budgeted_unit(self, data: str) -> str | None:
+        """The unit of a data set's budget. For this member's own data, only one that its people have set."""
+        if data_owner(data) != self._org:
+            return privacy.unit_of(self._state, data)
+        budget = journal_of(self._folder).read().budget(data)
+        return None if budget is None or budget.terms == ADOPTED else budget.unit
 
     def _require_confirmed_unit(self, job: JobView, given: str, budgeted: str | None) -> None:
         """The approval publishes the exact number of a unit's values, so another member must not choose it alone."""

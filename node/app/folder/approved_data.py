@@ -182,8 +182,10 @@ class ApprovedRows:
 
     async def selection(self, job: Digest) -> FileCommitment | SelectedDataSet | None:
         """The record of the approval on the ledger, or else of the last attempt. Raises `LearnerError`, `OSError`."""
-        own = approval_in(job_or_study(self._state, job), self._org)
-        return await asyncio.to_thread(read_selection, self._folder, job, None if own is None else own.data)
+        own = approval_in(training.job(view(self._state, training.CONTRACT), job), self._org)
+        selection = await asyncio.to_thread(read_selection, self._folder, job, None if own is None else own.data)
+        # A forged fingerprint must not make the job lose its hints.
+        return selection or await asyncio.to_thread(read_selection, self._folder, job)
 
     async def read_as(self, job: Digest) -> tuple[str, ...]:
         """The hints with which the job reads its table. Raises `LearnerError`, `OSError`."""

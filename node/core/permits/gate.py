@@ -75,7 +75,7 @@ def why_not(journal: Journal, use: Use, now_ms: int) -> Refusal | None:
     permit = _permit_of(journal, use)
     if use.terms != permit.terms:
         return Refusal.OTHER_TERMS
-    return _why_other_recipient(journal, permit, use) or _why_budgeted(journal, permit, use)
+    return _why_other_recipient(journal, permit, use) or why_budgeted(journal, permit, use)
 
 
 def why_ended(journal: Journal, name: Name, now_ms: int, output: Output = Output.INPUT) -> Refusal | None:
@@ -123,7 +123,8 @@ def _why_other_recipient(journal: Journal, permit: Permit, use: Use) -> Refusal 
     return None
 
 
-def _why_budgeted(journal: Journal, permit: Permit, use: Use) -> Refusal | None:
+def why_budgeted(journal: Journal, permit: Permit, use: Use) -> Refusal | None:
+    """Why a budget of the permit's data sets rules out this kind of use; None if none does."""
     for data, budget in _budgets(journal, permit):
         if use.output is Output.ROWS:
             # A budget cannot bind a member that has the rows.

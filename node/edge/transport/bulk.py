@@ -344,7 +344,7 @@ class BulkSession(Session):
             # Not `elif`: a steady inflow, which keeps an acknowledgement due, must not starve the other frames.
             if self._urgent:
                 await self._stream.write(encode_frame(self._urgent.popleft()))
-            elif self._chunks and self._congestion.is_open:
+            elif self._chunks and self._congestion.is_open and not self._closing.done():
                 await self._write_chunk()
             elif not self._is_ack_due:
                 self._work.clear()

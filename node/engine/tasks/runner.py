@@ -283,7 +283,10 @@ class RangeRunner:
         )
         limit = self._release_policy.bytes_max if uses_data else DOCUMENT_BYTES_MAX + FILES_BYTES_MAX * len(outcomes)
         failure = None
-        if size > limit or len(content) > DOCUMENT_BYTES_MAX:
+        if self._task_store.was_held(range_):
+            # A reviewer who has read the earlier result would release this one unread.
+            failure = f"{self._org} has already held a result of this item for review. Run the task again."
+        elif size > limit or len(content) > DOCUMENT_BYTES_MAX:
             failure = f"The results are {size} bytes, but {self._org} releases at most {limit}."
         else:
             try:

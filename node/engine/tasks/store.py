@@ -107,6 +107,15 @@ class TaskStore:
         if is_held:
             self._write(self._folder / "held" / range_id.task.hex(), b"")
         self._write(self.held_result(range_id) if is_held else self.run_result(range_id), content)
+        if is_held:
+            self._write(self._review_marker(range_id), b"")
+
+    def was_held(self, range_id: RangeId) -> bool:
+        """Whether a range has had a result to review, even if that is deleted."""
+        return self._review_marker(range_id).exists()
+
+    def _review_marker(self, range_id: RangeId) -> Path:
+        return self._folder / "held-ranges" / self._run(range_id).name
 
     def run_result(self, range_id: RangeId) -> Path:
         """The path of a range's released results."""

@@ -19,7 +19,7 @@ from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.core.permits import Journal, Kind, Name, Output, Permit, Stop, Use, gate
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
@@ -179,6 +179,9 @@ def keep_approval(
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
         permit = approval_permit(journal, org, shown, options)
+        # The approval itself publishes a row count, and perhaps levels.
+        if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
+            raise LearnerError(f"nothing was approved: {refusal.value}; see: lepton permit list")
         require_not_stopped(journal, permit, later_stops())
         return [permit]
 
