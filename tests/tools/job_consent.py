@@ -5,13 +5,13 @@ import threading
 from node.app.daemon.consent.exits import Exits
 from node.app.daemon.consent.job_exits import JobExits
 from node.app.daemon.consent.job_gate import JobGate
-from node.app.folder.permits.approvals import job_permit
+from node.app.folder.permits.approvals import job_permit, study_permit
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.job_permits import proposal
 from node.app.folder.permits.shown import Shown
 from node.core.permits import Journal, Kind, Name, Permit, Recipient
 from node.engine.training.access import has_approved
-from node.ledger.contracts import training
+from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 
 KEY = bytes(32)
@@ -38,8 +38,16 @@ class MemoryJournal:
     reconcile = update
 
 
+class PlanlessGate(JobGate):
+    """The engine's tests run queries of a toy algorithm, in studies without a plan to validate them against."""
+
+    def _require_covered(self, query, id_):
+        if studies.study(view(self.state, studies.CONTRACT), id_).terms.plan:
+            super()._require_covered(query, id_)
+
+
 def job_gate(org, journal, state, clock, egress):
-    return JobGate(Gate(org, journal, clock, lambda _org: KEY, b"secret"), state, egress)
+    return PlanlessGate(Gate(org, journal, clock, lambda _org: KEY, b"secret"), state, egress)
 
 
 def guarded(gate, served):
@@ -58,6 +66,8 @@ def permit_jobs(org, journal, state, ids):
             for peer in job.terms.participants
         ]
         permits += proposal(Shown(org, state, journal.read()), id_)
-        if has_approved(job, org):
+        if job.study is not None:
+            permits.append(study_permit(journal.read(), org, studies.study(view(state, studies.CONTRACT), job.study)))
+        elif has_approved(job, org):
             permits.append(job_permit(journal.read(), org, job))
         journal.append(*(permit for permit in permits if not journal.read().history(permit.name)))
