@@ -7,7 +7,11 @@ from difflib import get_close_matches
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
+from node.app.folder.permits.shown import ADOPTED
+from node.app.folder.permits.stops import is_own_unit
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.common.budgets import further_jobs, largest_epsilon
 from node.core.permits import Kind, Name
@@ -78,8 +82,11 @@ class Privacy:
         """
         session, data = self._session, await self._own(name)
         current = next(iter(await self.show(data)), None)
+        # The defaults come from the journal, because the ledger's δ or unit could make the same ε mean less.
+        journal = await run_in_thread(journal_of(Folder(session.folder)).read)
+        own = journal.budget(data)
         if delta is None:
-            delta = DEFAULT_DELTA if current is None else current["delta"]
+            delta = DEFAULT_DELTA if own is None or own.terms == ADOPTED else float(own.options or DEFAULT_DELTA)
         prior = await session.client.query(topics.PRIVACY_PRIOR_USE, data=data)
         warnings = list(_warnings(prior))
         if unit is not None:
@@ -88,6 +95,11 @@ class Privacy:
             warnings += _size_warnings(data_set)
         # A daemon of an earlier release reports no unit.
         new_unit = unit or prior.get("unit")
+        if new_unit != unit and not is_own_unit(journal, data, new_unit):
+            raise InvalidArgument(
+                f"the ledger counts {data} per {describe_unit(new_unit)}, but this member has no record of that "
+                "choice; if that column identifies your persons, confirm it with --unit"
+            )
         _check_range(epsilon, delta, new_unit)
         limit = cost_of(epsilon, delta)
         if limit < prior["spent"]:

@@ -139,11 +139,10 @@ class Tasks:
 
     def waiting(self, task: str = "") -> Sequence[Waiting]:
         """List the results that are held for review because node.toml sets `review` or the data has a budget."""
-        return [
-            Waiting(held_range.task.hex(), self._task_store.to_review(held_range))
-            for held_range in self._task_store.waiting()
-            if held_range.task.hex().startswith(task)
-        ]
+        ranges = self._ranges(task)
+        for held_range in ranges:
+            self._task_store.mark_listed(held_range)
+        return self._results(ranges)
 
     def review(self, task: str, *, release: bool, comment: str = "") -> Sequence[Waiting]:
         """Release a task's held results to the member that submitted it, or withhold them, and return them.
@@ -171,6 +170,11 @@ class Tasks:
         """Like `review` with `release`, but returns whether that took effect. There is no transaction."""
         id_ = self._held(task)[0].task
         ranges = self._ranges(id_)
+        listed = [self._task_store.is_listed(held_range) for held_range in ranges]
+        if any(listed) and not all(listed):
+            raise InvalidArgument(
+                f"another result has arrived since the task's were listed; read it first: lepton task review {id_[:12]}"
+            )
         content = repr([(held.start, digest_of(self._task_store.held_result(held))) for held in ranges])
         terms = (("results", f"{counted(len(ranges), 'result')}, listed with the held results"),)
         decision = Decision(kind="task", subject=id_, title=f"results of task {id_[:8]}", terms=terms, content=content)
@@ -188,10 +192,13 @@ class Tasks:
         return Outcome(b"", True, 0, True, "", "")
 
     def _ranges(self, task: str) -> Sequence[RangeId]:
-        return [held_range for held_range in self._task_store.waiting() if held_range.task.hex() == task]
+        return [held_range for held_range in self._task_store.waiting() if held_range.task.hex().startswith(task)]
+
+    def _results(self, ranges: Sequence[RangeId]) -> Sequence[Waiting]:
+        return [Waiting(held_range.task.hex(), self._task_store.to_review(held_range)) for held_range in ranges]
 
     def _held(self, task: str) -> Sequence[Waiting]:
-        held = self.waiting(task)
+        held = self._results(self._ranges(task))
         if not task or not held:
             raise InvalidArgument("specify one task with results to review; to list them: lepton task review")
         # Earlier tasks count too: a member could replace the task that was reviewed by one with a similar id.

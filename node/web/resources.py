@@ -12,9 +12,9 @@ from node.web.sessions import may
 
 async def resources(member: Member, request: Request) -> PageData:
     """The page `/resources`."""
-    status, lending, tasks, held = await asyncio.gather(
-        member.status(), member.resources.get(), member.tasks.list(), asyncio.to_thread(member.tasks.waiting)
-    )
+    status, lending, tasks = await asyncio.gather(member.status(), member.resources.get(), member.tasks.list())
+    # Listing them counts as reading them.
+    held = await asyncio.to_thread(member.tasks.waiting) if may(request, "tasks.review") else []
     largest = max((max(account["gave"], account["used"]) for account in lending["accounts"].values()), default=0)
     return PageData(
         "resources.html",
@@ -25,7 +25,7 @@ async def resources(member: Member, request: Request) -> PageData:
             "resources": lending,
             "tasks": tasks,
             # Results that nobody has reviewed may contain rows.
-            "held": held if may(request, "tasks.review") else [],
+            "held": held,
             "largest": largest,
             "size": format_mb,
             "time": format_duration,

@@ -5,13 +5,16 @@ from dataclasses import replace
 
 import pytest
 
+from node.api import InvalidArgument
 from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import encode
 from node.engine.tasks.requests import TaskResultFile
-from node.ledger.contracts import training
+from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.tasks import RangeId
 from node.ledger.contracts.tasks.types import ItemRange, Run
 from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.ml.accounting import cost_of
 from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
@@ -59,6 +62,34 @@ async def test_held_result_cannot_be_replaced_by_running_the_task_again(tmp_path
         (item,) = store.to_review(*store.waiting())
         assert (item["value"], item["files"]) == (None, [])
         assert "already held a result" in item["failure"]
+
+
+async def test_release_waits_until_a_later_result_was_listed_too(tmp_path):
+    async with held_task(tmp_path) as (_, owner, id_):
+        store, later = owner.tasks._task_store, RangeId(id_, 1)
+        store.run_folder(later)
+        store.keep_run(later, store.held_result(RangeId(id_, 0)).read_bytes(), is_held=True)
+
+        with pytest.raises(InvalidArgument, match="another result has arrived"):
+            owner.tasks.release(id_.hex())
+
+        assert owner.tasks.waiting() == owner.tasks.review(id_.hex(), release=True)
+
+
+async def test_ledger_chooses_neither_the_unit_nor_the_delta_of_a_budget(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        with forging(cluster, M2) as forger:
+            await forger.write({f"privacy/unit/{DATA}": "age", f"privacy/spent/{DATA}": 1})
+            with pytest.raises(InvalidArgument, match="no record of that choice"):
+                await owner.privacy.set_budget("patients", epsilon=1.2)
+            await forger.reset({}, "privacy")
+            await cluster.until_height((await owner.privacy.set_budget("patients", epsilon=1.2)).height)
+            await forger.change(f"privacy/budget/{DATA}", privacy.Budget, delta="1e-02")
+
+        await owner.privacy.set_budget("patients", epsilon=1)
+
+        assert cluster[M1].up.journal.read().budget(DATA).limit == cost_of(1, 1e-5)
 
 
 async def test_task_file_is_served_only_after_its_review(tmp_path):

@@ -36,7 +36,7 @@ from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
-from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms
+from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms, invited
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
 from node.app.folder.sign_off import SignOff
@@ -44,7 +44,6 @@ from node.app.folder.study_records import StudyRecords
 from node.app.folder.users import Users
 from node.app.folder.vaults import vault_of, write_private
 from node.app.folder.withdrawals import WithdrawalFiles
-from node.app.jobs.partitions import proposed_participants
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule
@@ -335,8 +334,7 @@ class MemberNode(LedgerNode):
         return withdrawals, upkeep
 
     def _participants_of(self, id_: Digest) -> tuple[OrgId, ...]:
-        job = self._approved_job(id_)
-        return proposed_participants(job.terms.participants, (left.org for left in job.left_out))
+        return tuple(sorted(invited(self._approved_job(id_))))
 
     def _approved_job(self, id_: Digest) -> JobView:
         """The learner reads the job again after the gate has checked it. Raises `LearnerError`."""

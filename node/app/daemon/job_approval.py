@@ -18,6 +18,7 @@ from node.app.folder.exclusions import zeroed_hints
 from node.app.folder.permits.approvals import approval_in, keep_approval, read_selection
 from node.app.folder.permits.reapprovals import why_other_data
 from node.app.folder.permits.shown import ADOPTED
+from node.app.folder.permits.stops import own_proposal
 from node.app.folder.permits.store import journal_of
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
@@ -229,7 +230,8 @@ class Approvals:
                 f"the job's ε is per {describe_unit(unit)}, not per {describe_unit(given)}; if that is wrong for your "
                 "data, refuse the job"
             )
-        if unit is not None and job.proposer != self._org and unit not in (given, budgeted, self._egress.unit):
+        is_own = journal_of(self._folder).read().release(own_proposal(job.id).slot) is not None
+        if unit is not None and not is_own and unit not in (given, budgeted, self._egress.unit):
             raise OperatorRefusal(
                 f"the job's privacy unit is {unit}: approving publishes its exact number of distinct values, and ε "
                 "protects a person only if it identifies persons in your data. To confirm that it does, approve with "

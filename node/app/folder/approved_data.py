@@ -93,6 +93,8 @@ class ApprovedRows:
         """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
         self._records: dict[tuple[str, Digest], Path] = {}
         """The vault's records of versions that were found, by data set and fingerprint."""
+        self._hints: dict[Digest, tuple[str, ...]] = {}
+        """Those of the approval whose rows a job opened last."""
         self._lock = threading.Lock()
 
     def why_not(self, job: JobView) -> str | None:
@@ -170,7 +172,8 @@ class ApprovedRows:
             raise LearnerError(f"the ledger has no job {job.hex()[:16]}")
         # A script's last step and a `validate` query read the rows of a job whose permit has expired with it.
         output = Output.RESULT if shown.state is training.JobState.DONE else Output.INPUT
-        path, _ = await self._open_rows(shown, output)
+        path, selection = await self._open_rows(shown, output)
+        self._hints[job] = selection.read_as
         if shown.active:
             await self.record_use(shown)
         return path
@@ -189,6 +192,8 @@ class ApprovedRows:
 
     async def read_as(self, job: Digest) -> tuple[str, ...]:
         """The hints with which the job reads its table. Raises `LearnerError`, `OSError`."""
+        if (hints := self._hints.get(job)) is not None:
+            return hints
         selection = await self.selection(job)
         return () if selection is None else selection.read_as
 
@@ -319,6 +324,7 @@ class ApprovedRows:
 
     def _release(self, job: Digest) -> None:
         self._checked.pop(job, None)
+        self._hints.pop(job, None)
         with self._lock:
             opened = self._open.pop(job, None)
         if opened is not None:

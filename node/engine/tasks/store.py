@@ -110,6 +110,15 @@ class TaskStore:
         if is_held:
             self._write(self._review_marker(range_id), b"")
 
+    def mark_listed(self, range_id: RangeId) -> None:
+        """Note that a person was shown a held result."""
+        with suppress(FileNotFoundError):
+            (self._run(range_id) / "listed").touch()
+
+    def is_listed(self, range_id: RangeId) -> bool:
+        """Whether `mark_listed` was called for a range's result."""
+        return (self._run(range_id) / "listed").exists()
+
     def was_held(self, range_id: RangeId) -> bool:
         """Whether a range has had a result to review, even if that is deleted."""
         return self._review_marker(range_id).exists()

@@ -66,7 +66,7 @@ def terms_of(shown: JobView | StudyView) -> bytes:
     if isinstance(shown, StudyView):
         privacy = b"" if shown.privacy is None else encode(shown.privacy)
         return digest("lepton/permit/study", encode(shown.terms), shown.proposer.encode(), shown.origin, privacy)
-    terms = replace(shown.terms, participants=_invited(shown))
+    terms = replace(shown.terms, participants=invited(shown))
     options = map(encode, named_terms(shown.options))
     return digest("lepton/permit/job", encode(terms), shown.proposer.encode(), *options)
 
@@ -271,7 +271,7 @@ def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str,
     return [*rows, ("options", text or "none")]
 
 
-def _invited(job: JobView) -> tuple[OrgId, ...]:
+def invited(job: JobView) -> tuple[OrgId, ...]:
     """The proposal's participants, if the job has started without some of them as its terms allow."""
     participants = job.terms.participants
     needed = job.options.start_with

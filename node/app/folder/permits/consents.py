@@ -7,7 +7,7 @@ from typing import Any, Final
 from node.app.folder.permits.access_rules import GRANTS, counted
 from node.app.folder.permits.job_permits import proposal
 from node.app.folder.permits.shown import RuleOptions, Shown
-from node.app.folder.permits.stops import own_study, requested_budget, rule_stops
+from node.app.folder.permits.stops import own_proposal, requested_budget, rule_stops
 from node.base.codec import decode, encode
 from node.base.types import Digest
 from node.core.permits import Entry, Journal, Kind, Stop
@@ -71,9 +71,10 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
         case tasks.Propose():
             yield after.task(id_, call)
         case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms():
-            yield own_study(id_)
+            yield own_proposal(id_)
         case _:
             # Six methods propose a job, whose id is that of their transaction.
+            yield own_proposal(id_)
             yield from proposal(after, id_)
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from node.app.folder.permits.shown import Shown, budget_permit
+from node.app.folder.permits.shown import ADOPTED, Shown, budget_permit
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
@@ -70,9 +70,9 @@ def barred(journal: Journal, data: str, org: OrgId) -> Iterator[Name]:
     yield from (grant.name for grant in _grants(journal, data, org) if grant.family)
 
 
-def own_study(id_: Digest) -> Release:
-    """Records that this member has proposed a version of a study, and so can withdraw that version alone."""
-    return Release(Name.of(Kind.PROPOSAL, id_), f"proposal of study {id_.hex()}")
+def own_proposal(id_: Digest) -> Release:
+    """Records that this member has proposed a job or a version of a study, which the ledger could also pretend."""
+    return Release(Name.of(Kind.PROPOSAL, id_), f"proposal of {id_.hex()}")
 
 
 def requested_budget(shown: Shown, call: privacy.SetBudget | privacy.SetPersonBudget) -> Permit:
@@ -80,7 +80,17 @@ def requested_budget(shown: Shown, call: privacy.SetBudget | privacy.SetPersonBu
     if isinstance(call, privacy.SetPersonBudget):
         return budget_permit(call.budget, call.unit)
     current = shown.journal.budget(call.data)
-    return budget_permit(call, privacy.unit_of(shown.state, call.data) if current is None else current.unit)
+    if current is not None and current.terms != ADOPTED:
+        return budget_permit(call, current.unit)
+    # The unit of what was spent outlasts a budget's removal.
+    unit = privacy.unit_of(shown.state, call.data)
+    return budget_permit(call, unit if is_own_unit(shown.journal, call.data, unit) else None)
+
+
+def is_own_unit(journal: Journal, data: str, unit: str | None) -> bool:
+    """Whether this member's people have ever set a budget with this unit for the data set."""
+    budgets = [entry for entry in journal.history(Name.of(Kind.BUDGET, data)) if isinstance(entry, Permit)]
+    return any(budget.unit == unit and budget.terms != ADOPTED for budget in budgets)
 
 
 def tightened(journal: Journal, budget: Permit, reason: str) -> Iterator[Stop | Permit]:
@@ -142,7 +152,7 @@ def _study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Itera
     study = studies.study(view(shown.state, studies.CONTRACT), call.study)
     has_begun = study is not None and len(study.approvals) == len(study.terms.owners)
     has_answered = bool(shown.journal.releases(name))
-    is_own = shown.journal.release(own_study(call.study).slot) is not None
+    is_own = shown.journal.release(own_proposal(call.study).slot) is not None
     if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
         return
     if (permit := shown.journal.last(name)) is not None:

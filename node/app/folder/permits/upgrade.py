@@ -16,7 +16,7 @@ from node.app.folder.permits.pins import new_pins, signed_cards
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.permits.spending import imported_spending
-from node.app.folder.permits.stops import own_study, stops_of, tightened
+from node.app.folder.permits.stops import own_proposal, stops_of, tightened
 from node.app.folder.permits.task_slots import task_digest, task_slot
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
@@ -81,7 +81,7 @@ def _tasks(folder: Folder, shown: Shown) -> Iterator[Entry]:
 def _withdrawals(folder: Folder, shown: Shown) -> Iterator[Entry]:
     for study in studies.studies_of(view(shown.state, studies.CONTRACT), shown.org):
         if study.proposer == shown.org:
-            yield own_study(study.id)
+            yield own_proposal(study.id)
     files = WithdrawalFiles(folder)
     for name in sorted(files.names()):
         # A damaged file pauses all use of data until its command is repeated.
