@@ -117,10 +117,10 @@ class Privacy:
         rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
         session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
-        if unit is None:
+        if new_unit is None:
             outcome = await session.submit(privacy.NAME, "set-budget", call)
         else:
-            outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, unit))
+            outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, new_unit))
         kept = [f"The budget remains per {describe_unit(new_unit)}."] if new_unit != unit else []
         return replace(outcome, notes=(*outcome.notes, *kept, *warnings))
 

@@ -170,8 +170,8 @@ class Tasks:
         """Like `review` with `release`, but returns whether that took effect. There is no transaction."""
         id_ = self._held(task)[0].task
         ranges = self._ranges(id_)
-        listed = [self._task_store.is_listed(held_range) for held_range in ranges]
-        if any(listed) and not all(listed):
+        listed = self._task_store.listed(Digest(bytes.fromhex(id_)))
+        if listed and not listed.issuperset(ranges):
             raise InvalidArgument(
                 f"another result has arrived since the task's were listed; read it first: lepton task review {id_[:12]}"
             )

@@ -19,7 +19,7 @@ from node.operator import DaemonRefused
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import PURPOSE, add_rows, client, grant, say
+from tests.tools.sharing import PURPOSE, add_rows, client, grant, say, use_held_keys
 
 pytestmark = pytest.mark.slow
 
@@ -151,3 +151,18 @@ async def test_forged_fingerprint_does_not_drop_the_hints_of_an_approval(tmp_pat
             await forger.call(M1, "training", "approve", training.Approve(id_, bytes(32), 10))
 
         assert "day-first" in await cluster[M1].up._gate.rows.read_as(id_)
+
+
+async def test_ledger_cannot_make_an_approval_take_an_earlier_version(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
+        use_held_keys(owner, cluster[M1])
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        (newer := tmp_path / "newer.csv").write_text("\n".join(ROWS.splitlines()[:-9]))
+        with forging(cluster, M2) as forger:
+            before = forger.entries("sharing")
+            await owner.data.add(newer, "patients", label="rows", purpose=PURPOSE)
+            await cluster.until_height(cluster[M1].height)
+            await forger.reset(before, "sharing")
+
+        with pytest.raises(DaemonRefused, match="you have registered version 2"):
+            await owner.jobs.approve(await propose(cluster), data_set="patients")

@@ -91,6 +91,7 @@ class DataChooser:
             ]
         except VaultError as error:
             raise OperatorRefusal(str(error)) from error
+        published = [version for version in stored if version.transaction is not None]
         if registered:
             stored = [version for version in stored if (version.copy_of or version.root) in registered]
         if not stored:
@@ -99,6 +100,12 @@ class DataChooser:
         if not (stored := [version for version in stored if number in (None, version.number)]):
             raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
         version = max(stored, key=lambda version: registered.get(version.root, version.number))
+        later = [other for other in published if other.number > version.number and other.added_ms > version.added_ms]
+        if later and number is None and data_owner(data) == self._org:
+            raise OperatorRefusal(
+                f"you have registered version {later[-1].number} of {data}, but the ledger's latest is an earlier one. "
+                "Check that this member has caught up, and compare your ledger with those of members that you trust"
+            )
         try:
             self._vault().require_usable(version)
         except VaultError as error:

@@ -112,12 +112,14 @@ class TaskStore:
 
     def mark_listed(self, range_id: RangeId) -> None:
         """Note that a person was shown a held result."""
-        with suppress(FileNotFoundError):
-            (self._run(range_id) / "listed").touch()
+        if range_id not in self.listed(range_id.task):
+            self._write(self._folder / "listed" / f"{range_id.task.hex()}-{range_id.start}", b"")
 
-    def is_listed(self, range_id: RangeId) -> bool:
-        """Whether `mark_listed` was called for a range's result."""
-        return (self._run(range_id) / "listed").exists()
+    def listed(self, id_: Digest) -> set[RangeId]:
+        """The ranges of a task whose results a person was shown, even if they are deleted."""
+        paths = self._folder.glob(f"listed/{id_.hex()}-*")
+        starts = (path.name.partition("-")[2] for path in paths)
+        return {RangeId(id_, int(start)) for start in starts if start.isdigit()}
 
     def was_held(self, range_id: RangeId) -> bool:
         """Whether a range has had a result to review, even if that is deleted."""

@@ -54,7 +54,9 @@ class Desk:
         self.bench.call("ada", "register", Register("rows", ROOT), contract=SHARING)
         asked, _ = self.bench.call("bob", "request", Ask("ada/rows", "p", Operation.DOWNLOAD, None, ""))
         self.bench.call("ada", "grant", Grant(asked))
-        self.kept = SimpleNamespace(root=ROOT, number=1, copy_of=None, received=SimpleNamespace(basis=asked))
+        self.kept = SimpleNamespace(
+            root=ROOT, number=1, copy_of=None, transaction=None, received=SimpleNamespace(basis=asked)
+        )
         self.open: set[Digest] = set()
         """Jobs whose rows lie open."""
         self.outside: dict[str, str] = {}
