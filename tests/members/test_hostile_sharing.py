@@ -172,6 +172,7 @@ async def test_a_sealed_key_for_another_data_set_does_not_open_and_says_so(tmp_p
         await say(cluster, HOSTILE, "access", "grant", Grant(request))
         await cluster.until(lambda: sealed(cluster, request) is not None)
         # The owner's modified daemon puts a key for something else on the ledger and serves it.
+        cluster[HOSTILE].up.transfers._sealing._fits_grant = lambda _binding: True
         key = cluster[FRIEND].card.body.data_key
         binding = Binding(cluster[OWNER].up.chain, None, "m4/other", 1, request, OrgId(FRIEND))
         wrong = seal_version_key(key, VersionKey(bytes(32), bytes(16), "csv", 1, ()), binding)
