@@ -5,12 +5,13 @@ import shlex
 from collections.abc import Collection, Sequence
 from typing import Final
 
+from node.analytics.spec.kinds import KINDS
+
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
-_QUERIES: Final = ("count", "table1", "crosstab", "histogram", "correlation", "glm", "km", "cox", "validate")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate"), ()),
     "study": ("new", "amend", *_DECISIONS),
-    "stats": (*_QUERIES, "show", "cancel", "approve", "refuse"),
+    "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
     "approval": ("list", "confirm", "discard"),

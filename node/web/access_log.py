@@ -18,7 +18,8 @@ import structlog
 from starlette.requests import Request
 
 from node.app.folder.audit_trail import AuditTrail
-from node.web.sessions import User, actor_of, is_api, user_of
+from node.web.permissions import User
+from node.web.sessions import actor_of, is_api, user_of
 
 log = structlog.wrap_logger(None, wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
 """Records who did what, whatever the daemon's `log_level` is."""

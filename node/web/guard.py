@@ -25,8 +25,8 @@ from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.login import Login
 from node.operator.actor import acting_as
 from node.web.access_log import SAFE_METHODS, AccessLog, log_request
-from node.web.permissions import PUBLIC, Forbidden, require_role
-from node.web.sessions import RIGHTS_CHANGED, Sessions, User, actor_of, is_api, keeps_rights
+from node.web.permissions import PUBLIC, Forbidden, User, require_role
+from node.web.sessions import RIGHTS_CHANGED, Sessions, actor_of, is_api, keeps_rights
 from node.web.sign_in import NOT_SIGNED_IN, cookie_name, enter, retry_signed_in, wanted_page
 
 HEADERS = {

@@ -33,9 +33,9 @@ from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
-from node.web.permissions import Forbidden, without_paths
+from node.web.permissions import Forbidden, User, without_paths
 from node.web.remedies import remedies_in
-from node.web.sessions import User, is_api, may, user_of
+from node.web.sessions import is_api, may, user_of
 
 log = structlog.get_logger()
 

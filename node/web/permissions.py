@@ -11,21 +11,19 @@ import tempfile
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from starlette.requests import Request
 
+from node.analytics.spec.kinds import KINDS
 from node.api import InvalidArgument, Member
 from node.api.study_choice import current_study, first_version, study_to_query
 from node.app.folder.settings import Folder
-from node.app.folder.users import ROLES, Role, Users
+from node.app.folder.users import READ_ONLY_ROLES, ROLES, Account, Role, Users
 from node.base.errors import ExplainedError
 from node.operator import Outcome
 from node.web.approvals import usable_data_sets
 from node.web.staging import PREFIX as STAGING_PREFIX
-
-if TYPE_CHECKING:
-    from node.web.sessions import User
 
 Subject = Literal["study", "query", "job", "model"]
 Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values"]
@@ -54,6 +52,30 @@ class Rule:
     """Analysts may too, if they are assigned to what the argument of this name refers to."""
 
 
+@dataclass(frozen=True, slots=True)
+class User:
+    """Who sent a request."""
+
+    name: str
+    roles: tuple[Role, ...]
+    studies: frozenset[str] = frozenset()
+    """An analyst's assignments: the ids of jobs, and of the first versions of studies."""
+
+    @classmethod
+    def of(cls, account: Account) -> "User":
+        """The user with a stored record's rights."""
+        return cls(account.name, account.roles, frozenset(account.assigned))
+
+    @property
+    def read_only(self) -> bool:
+        """Whether the user's roles change nothing."""
+        return READ_ONLY_ROLES.issuperset(self.roles)
+
+    def may(self, action: str, *, is_assigned: bool = False) -> bool:
+        """Whether to offer an action or show its content. To perform it, use `require`."""
+        return allows(self.roles, action, is_assigned=is_assigned)
+
+
 PUBLIC: Final = frozenset(
     (
         "static",
@@ -62,10 +84,7 @@ PUBLIC: Final = frozenset(
 )
 """The routes that need no sign-in."""
 _ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
-QUERIES: Final = tuple(
-    f"stats.{kind}" for kind in ("count", "table1", "crosstab", "histogram", "correlation", "glm", "km", "cox")
-)
-QUERIES_AND_VALIDATION: Final = (*QUERIES, "stats.validate")
+QUERIES: Final = tuple(f"stats.{kind}" for kind in KINDS)
 _READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
 """These need no assignment, but default to an analyst's own study too."""
 
@@ -84,7 +103,7 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     (_ANALYST, "nothing", ("uploads",)),
     (_ANALYST, "ledger", ("studies.propose", "jobs.propose")),
     (Rule(assigned="study"), "ledger", ("studies.amend",)),
-    (Rule(assigned="study"), "results", QUERIES_AND_VALIDATION),
+    (Rule(assigned="study"), "results", QUERIES),
     (Rule(assigned="query"), "results", ("stats.result", "stats.download")),
     (Rule(assigned="query"), "ledger", ("stats.cancel",)),
     (Rule(assigned="job"), "ledger", ("jobs.start",)),
@@ -135,7 +154,7 @@ def allows(roles: Collection[Role], action: str, *, is_assigned: bool = False) -
     return not permitted.isdisjoint(roles)
 
 
-def require_role(request: Request, action: str) -> "User":
+def require_role(request: Request, action: str) -> User:
     """Only the first step of `require`, for the guard, which does not know the arguments. Raises `Forbidden`."""
     user: User | None = request.state.user
     request.state.action = action
@@ -173,7 +192,7 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
     return checked
 
 
-async def _require_assigned(member: Member, user: "User", subject: Subject, given: str) -> str:
+async def _require_assigned(member: Member, user: User, subject: Subject, given: str) -> str:
     argument, assignment = await _resolve(member, subject, given)
     if assignment not in user.studies:
         kind = "job" if subject in ("job", "model") else "study"
@@ -239,7 +258,7 @@ async def _default(request: Request, action: str, subject: Subject) -> str:
             f"You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user.name} "
             "--study ID"
         )
-    choose = study_to_query if action in QUERIES_AND_VALIDATION else current_study
+    choose = study_to_query if action in QUERIES else current_study
     return choose(own, (await member.status())["org"])
 
 

@@ -8,37 +8,13 @@ from starlette.requests import Request
 
 from node.api.http_methods import PREFIX
 from node.app.folder.login import VISIT_S, Login
-from node.app.folder.users import OWNER, READ_ONLY_ROLES, Account, Role, Users
+from node.app.folder.users import OWNER, Role, Users
 from node.operator.actor import Actor
 from node.web.oidc import Identity
-from node.web.permissions import allows
+from node.web.permissions import User
 
 PERSON_SESSIONS_MAX = 32
 """Of one person with single sign-on. A further one ends their oldest."""
-
-
-@dataclass(frozen=True, slots=True)
-class User:
-    """Who sent a request."""
-
-    name: str
-    roles: tuple[Role, ...]
-    studies: frozenset[str] = frozenset()
-    """An analyst's assignments: the ids of jobs, and of the first versions of studies."""
-
-    @classmethod
-    def of(cls, account: Account) -> "User":
-        """The user with a stored record's rights."""
-        return cls(account.name, account.roles, frozenset(account.assigned))
-
-    @property
-    def read_only(self) -> bool:
-        """Whether the user's roles change nothing."""
-        return READ_ONLY_ROLES.issuperset(self.roles)
-
-    def may(self, action: str, *, is_assigned: bool = False) -> bool:
-        """Whether to offer an action or show its content. To perform it, use `permissions.require`."""
-        return allows(self.roles, action, is_assigned=is_assigned)
 
 
 @dataclass(frozen=True, slots=True)

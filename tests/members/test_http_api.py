@@ -31,7 +31,7 @@ from node.tables import file_source
 from node.testing.cluster import Cluster
 from node.web.api.calls import USER_CALLS_MAX, Calls
 from node.web.api.operations import OPERATIONS
-from node.web.sessions import User
+from node.web.permissions import User
 from node.web.uploads import UploadFailed, Uploads
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, eventually

@@ -3,22 +3,14 @@
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from node.analytics.private.cells import PrivateCrosstab, PrivateHistogram, PrivateKaplanMeier
-from node.analytics.private.count import PrivateCount
 from node.analytics.private.procedure import PrivateProcedure
-from node.analytics.private.regression.glm import PrivateGlm
 from node.analytics.private.support import check_supported
-from node.analytics.private.table1 import PrivateTable1
 from node.analytics.spec.derived import with_expressions
+from node.analytics.spec.kinds import PRIVATE_KINDS, load
 from node.analytics.spec.query import Analysis
 
 _PROCEDURES: Mapping[str, Callable[[Analysis], PrivateProcedure]] = {
-    "count": PrivateCount,
-    "crosstab": PrivateCrosstab,
-    "histogram": PrivateHistogram,
-    "km": PrivateKaplanMeier,
-    "table1": PrivateTable1,
-    "glm": PrivateGlm,
+    name: load(private.procedure) for name, private in PRIVATE_KINDS.items()
 }
 
 

@@ -1,23 +1,16 @@
 """The queries and options that a private study rejects, and why."""
 
-from typing import Final
-
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.kinds import KINDS, Unsupported
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Glm
-
-_KINDS: Final = {
-    "cox": "each row enters the risk sets of the others, so its influence has no useful bound. "
-    "Compare curves with `lepton stats km --by`, or fit a logistic model of the event by a fixed time",
-    "correlation": "it has no version with noise. Fit a linear model of one column on the other",
-    "validate": "a model's held-out rows are not covered by the study's budget. Validate it in another study",
-}
 
 
 def check_kind(kind: str) -> None:
     """Raise `AnalyticsError` if a private study answers no query of this kind."""
-    if kind in _KINDS:
-        raise AnalyticsError(f"A private study cannot run `{kind}`, because {_KINDS[kind]}.")
+    private = KINDS[kind].private
+    if isinstance(private, Unsupported):
+        raise AnalyticsError(f"A private study cannot run `{kind}`, because {private.reason}.")
 
 
 def check_supported(query: Query) -> None:

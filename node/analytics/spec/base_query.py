@@ -1,6 +1,7 @@
 """What all queries have in common."""
 
 from abc import abstractmethod
+from typing import TYPE_CHECKING
 
 from pydantic import Field
 
@@ -11,6 +12,10 @@ from node.analytics.spec.plan import Conditions
 
 class BaseQuery(Strict):
     """A query about one cohort."""
+
+    if TYPE_CHECKING:
+        # Each model declares it as a `Literal`. A field here would change the order of the keys in JSON.
+        kind: str
 
     cohort: Name = "all"
     where: Conditions = ()

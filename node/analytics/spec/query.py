@@ -1,25 +1,29 @@
 """The queries that an analyst can ask. A query is data: members validate it, and never evaluate text from it."""
 
+import operator
 from dataclasses import dataclass, field
-from typing import Annotated, Final
+from functools import reduce
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
 from node.analytics.spec.conditions import parse_condition
-from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.fields import Strict
+from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import Cox, Glm
-from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
 
-Query = Annotated[
-    Count | Table1 | Crosstab | Histogram | Correlation | Glm | KaplanMeier | Cox | Validate,
-    Field(discriminator="kind"),
-]
+if TYPE_CHECKING:
+    # A type checker cannot evaluate the union.
+    Query: TypeAlias = BaseQuery
+else:
+    _MODELS = [load(kind.model) for kind in KINDS.values()]
+    Query = Annotated[reduce(operator.or_, _MODELS), Field(discriminator="kind")]
 
 VERSIONS: Final = {1: 3, 2: 4}
 """Each query version, and the protocol version from which it is used. See docs/internals/statistics.md#versions."""

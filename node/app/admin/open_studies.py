@@ -2,9 +2,8 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import get_args
 
-from node.analytics.spec.kinds import Kind
+from node.analytics.spec.kinds import KINDS
 from node.operator import OperatorClient, topics
 from node.operator.study_shapes import QuerySummary, StudySummary
 
@@ -55,7 +54,7 @@ async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[Stud
     listed = await client.query(topics.STUDIES)
     own = [study for study in listed if org in study["owners"]]
     # The dashboard calls this every second, and a study that permits every kind has no query that waits.
-    limited = [study for study in own if not set(get_args(Kind)) <= set(study["kinds"])]
+    limited = [study for study in own if not set(KINDS) <= set(study["kinds"])]
     active = [await client.query(topics.STUDY, study=study["id"]) for study in limited if study["state"] == "active"]
     overtaken = _overtaken(listed)
     return (

@@ -5,7 +5,7 @@ import re
 import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Final, get_args
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from pydantic import AfterValidator, Field, StrictBool, ValidationError
 
@@ -13,7 +13,7 @@ from node.analytics.data.grids import grid_text, parse_grid
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import declared_fields, parse_with_derived
 from node.analytics.spec.fields import Strict
-from node.analytics.spec.kinds import PRIVATE_KINDS, Kind
+from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import (
     CategoricalColumn,
@@ -36,7 +36,6 @@ from node.ledger.contracts.studies.types import ANALYSTS_MAX, NAME_CHARACTERS_MA
 if TYPE_CHECKING:
     from node.analytics.data.drafting import Draft
 
-KINDS: Final[tuple[str, ...]] = get_args(Kind)
 QUOTA: Final = 500
 TERM: Final = datetime.timedelta(days=365)
 
@@ -127,7 +126,7 @@ def _org(name: str) -> str:
 
 def _kind(name: str) -> str:
     if name not in KINDS:
-        raise ValueError(str(unknown("query", name, KINDS)))
+        raise ValueError(str(unknown("query", name, tuple(KINDS))))
     return name
 
 
@@ -145,7 +144,7 @@ class StudyFile(Strict):
     """The members with data. Default: all."""
     analysts: _Orgs = Field(default=(), max_length=ANALYSTS_MAX)
     """The members that may query. Default: the proposer."""
-    queries: tuple[Annotated[str, AfterValidator(_kind)], ...] = KINDS
+    queries: tuple[Annotated[str, AfterValidator(_kind)], ...] = tuple(KINDS)
     """The kinds of queries that daemons approve without a person. Default: all that the study can answer."""
     quota: int = Field(default=QUOTA, ge=1, le=QUOTA_MAX, strict=True)
     """The number of queries, including blocked ones."""
@@ -255,7 +254,7 @@ def _head(study: StudyFile) -> str:
 
 
 def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:
-    queries = PRIVATE_KINDS if plan.disclosure == "private" else KINDS
+    queries = tuple(PRIVATE_KINDS if plan.disclosure == "private" else KINDS)
     try:
         return StudyFile.model_validate({"queries": queries, **terms, "plan": plan})
     except ValidationError as error:

@@ -19,7 +19,7 @@ from node.web import files, history
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import visible_notes
 from node.web.dispatch import Operation, method_of
-from node.web.permissions import QUERIES_AND_VALIDATION
+from node.web.permissions import QUERIES
 from node.web.staging import StagingDirectory
 
 
@@ -120,7 +120,7 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     "jobs.get": partial(_details, "jobs.get"),
     "studies.propose": _propose_study,
     "studies.amend": _amend_study,
-    **{method: partial(_query, method) for method in (*QUERIES_AND_VALIDATION, "stats.result")},
+    **{method: partial(_query, method) for method in (*QUERIES, "stats.result")},
     "stats.download": _result_file,
     "jobs.propose": _propose_job,
     "programs.get": partial(_program, "get"),

@@ -8,7 +8,6 @@ import re
 import zlib
 from dataclasses import replace
 from pathlib import Path
-from typing import get_args
 
 import pytest
 from scipy import special
@@ -20,7 +19,7 @@ from node.analytics.reports.format1.inputs import read_analysis
 from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import save
 from node.analytics.spec.descriptive import Count
-from node.analytics.spec.kinds import Kind
+from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Withheld, encode_state
 from node.base.codec import decode, encode
@@ -167,7 +166,7 @@ def test_recorded_pages_verify_forever(path):
 
 
 def test_every_kind_of_query_has_a_recorded_page():
-    assert {path.stem.partition("-")[0] for path in PAGES} == set(get_args(Kind))
+    assert {path.stem.partition("-")[0] for path in PAGES} == set(KINDS)
 
 
 def test_every_format_has_recorded_pages():

@@ -8,6 +8,7 @@ Version 2 chooses it by the order of the levels, so its sites veto small cells o
 from collections.abc import Iterator
 from typing import Final
 
+from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.plan import CategoricalColumn, Plan, decode_plan
 from node.analytics.spec.recipe import recipe_version
 from node.analytics.sums.computation import MASKING_SITES_MIN
@@ -17,7 +18,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 
-TABLE_KINDS: Final = ("table1", "crosstab", "histogram")
+TABLE_KINDS: Final = tuple(name for name, kind in KINDS.items() if kind.merges_cells)
 
 
 def has_version_1_tables(state: StateReader, study: StudyView, query: JobView) -> bool:
