@@ -2,18 +2,16 @@
 
 import builtins
 from collections.abc import Awaitable
-from contextlib import AbstractContextManager
 from typing import TypedDict
 
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
-from node.base.text import is_text
 from node.common.timestamps import iso
 from node.operator import Outcome
-from node.operator.remarks import COMMENT_CHARACTERS_MAX, Remarks, remarking
 
 
 class WaitingApproval(TypedDict):
@@ -99,6 +97,7 @@ class Approvals:
 
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:
         """What the first approver's confirmation said besides the notes on the data."""
+        # Imported lazily: listing the approvals needs no statistics code.
         from node.api.stats import Stats
         from node.api.studies import Studies
         from node.api.study_text import disclosures, query_text
@@ -133,14 +132,6 @@ class Approvals:
         from node.api.tasks import Tasks
 
         return Tasks(self._session).release(task)
-
-
-def commenting(comment: str, *, confirms: str = "") -> AbstractContextManager[None]:
-    """Send a local comment with the approvals in this block. Raises `InvalidArgument`."""
-    comment = comment.replace("\r\n", "\n").strip()
-    if not is_text(comment, COMMENT_CHARACTERS_MAX, lines=True) or comment != comment.encode(errors="replace").decode():
-        raise InvalidArgument(f"a comment has at most {COMMENT_CHARACTERS_MAX:,} characters, and no control characters")
-    return remarking(Remarks(comment, confirms))
 
 
 def described(waiting: WaitingApproval) -> list[tuple[str, str]]:

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest, parse_org
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
 from node.api.local_data import file_or_data_set

@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
-from node.api.approvals import commenting
 from node.api.arguments import check_reason
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.permit_confirmation import Confirmation, prepare, trail_fields
 from node.api.permit_notes import pause_notes

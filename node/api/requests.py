@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
+from node.api.comments import commenting
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request

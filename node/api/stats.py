@@ -19,8 +19,8 @@ from node.analytics.reports.format4.private.envelope import share_text, with_rem
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.analytics.spec.survival import KaplanMeier
-from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.forecast import forecast_report
 from node.api.queries import Queries

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 from node.analytics.data.choices import parse_choices
 from node.analytics.spec.plan import Plan
 from node.api.about import confirm_about
-from node.api.approvals import commenting
 from node.api.arguments import check_reason, parse_digest
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread

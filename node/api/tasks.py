@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-from node.api.approvals import commenting
 from node.api.arguments import check_reason
+from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
