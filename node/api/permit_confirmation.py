@@ -22,7 +22,7 @@ from node.operator import DaemonRefused, OperatorRefusal, Outcome
 from node.operator.actor import caller
 
 _ADVICE: Final = {
-    Kind.MEMBER: "Call that member, and compare these keys with its output of `lepton card`. Whoever holds them gets "
+    Kind.MEMBER: "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "
     "everything that your permits allow that member.",
     Kind.AUTOMATIC: "Your access rules will grant this member's requests for the data set without a person.",
 }

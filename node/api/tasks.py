@@ -141,7 +141,7 @@ class Tasks:
         """List the results that are held for review because node.toml sets `review` or the data has a budget."""
         ranges = self._ranges(task)
         for held_range in ranges:
-            self._task_store.mark_listed(held_range)
+            self._task_store.mark_listed(held_range, caller().name)
         return self._results(ranges)
 
     def review(self, task: str, *, release: bool, comment: str = "") -> Sequence[Waiting]:
@@ -170,8 +170,7 @@ class Tasks:
         """Like `review` with `release`, but returns whether that took effect. There is no transaction."""
         id_ = self._held(task)[0].task
         ranges = self._ranges(id_)
-        listed = self._task_store.listed(Digest(bytes.fromhex(id_)))
-        if listed and not listed.issuperset(ranges):
+        if any(self._task_store.is_unread(held_range, caller().name) for held_range in ranges):
             raise InvalidArgument(
                 f"another result has arrived since the task's were listed; read it first: lepton task review {id_[:12]}"
             )

@@ -16,6 +16,7 @@ from node.ledger.contracts.tasks.types import ItemRange, Run
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ml.accounting import cost_of
 from node.operator import DaemonRefused
+from node.operator.actor import Actor, acting_as, caller
 from node.testing.cluster import Cluster
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS, job_of, propose
 from tests.tools.forgery import forging, refusal
@@ -69,9 +70,12 @@ async def test_release_waits_until_a_later_result_was_listed_too(tmp_path):
         store, later = owner.tasks._task_store, RangeId(id_, 1)
         store.run_folder(later)
         store.keep_run(later, store.held_result(RangeId(id_, 0)).read_bytes(), is_held=True)
+        with acting_as(Actor("colleague", "dashboard")):
+            owner.tasks.waiting()
 
-        with pytest.raises(InvalidArgument, match="another result has arrived"):
-            owner.tasks.release(id_.hex())
+        for person in (caller(), Actor("never listed", "api")):
+            with acting_as(person), pytest.raises(InvalidArgument, match="another result has arrived"):
+                owner.tasks.release(id_.hex())
 
         assert owner.tasks.waiting() == owner.tasks.review(id_.hex(), release=True)
 

@@ -17,7 +17,7 @@ from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.exclusions import zeroed_hints
 from node.app.folder.permits.approvals import approval_in, keep_approval, read_selection
 from node.app.folder.permits.reapprovals import why_other_data
-from node.app.folder.permits.shown import ADOPTED
+from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.permits.stops import own_proposal
 from node.app.folder.permits.store import journal_of
 from node.app.folder.privacy_checks import why_inconsistent
@@ -114,7 +114,7 @@ class Approvals:
         path = self._chooser.file(data)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         await self._require_no_bypass(path, ())
-        hints = await choose_hints(self._state, self._org, self._rows, job, data, read_as)
+        hints = self._hints(job, data, read_as)
         async with self._attempt(job) as deleted:
             committed = await asyncio.to_thread(self._commit, job, path, data, hints)
             sign_off = partial(self._require_people, job, path, committed, b"", accept_range, hints)
@@ -149,7 +149,7 @@ class Approvals:
         number = None if own is None else await self._chooser.number_of(data, own.data)
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
-        hints = await choose_hints(self._state, self._org, self._rows, job, selection.data, read_as)
+        hints = self._hints(job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         root = selection.root
         assert root is not None
@@ -294,6 +294,9 @@ class Approvals:
             return ()
         await asyncio.to_thread(job_logs(self._folder).append, job.id.hex(), [EARLIER_OUTPUTS_NOTE])
         return (EARLIER_OUTPUTS_NOTE,)
+
+    def _hints(self, job: JobView, data: str, given: Sequence[str]) -> Hints:
+        return choose_hints(Shown(self._org, self._state, journal_of(self._folder).read()), job, data, given)
 
     def _commit(self, job: JobView, path: Path, data: str, hints: Hints) -> FileCommitment:
         """Blocking. Raises `LearnerError`, `DataFolderError`, `OSError`."""

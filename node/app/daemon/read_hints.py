@@ -1,13 +1,14 @@
 """Chooses the `--read-as` hints of a job's approval: the operator's, or else those that it gave for the same data."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.app.folder.approved_data import ApprovedRows
-from node.app.folder.commitments import FileCommitment
-from node.base.ports import StateReader
+from node.app.folder.permits.approvals import find_options, options_of
+from node.app.folder.permits.shown import Shown
+from node.app.folder.selections import Selection, data_name
 from node.base.read_hints import LEGACY_MATCHING, ZEROED, as_options, describe_inapplicable
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
+from node.core.permits import Journal, Kind
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -23,9 +24,7 @@ class Hints:
     notes: tuple[str, ...] = ()
 
 
-async def choose_hints(
-    state: StateReader, org: OrgId, rows: ApprovedRows, job: JobView, data: str, given: Sequence[str]
-) -> Hints:
+def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) -> Hints:
     """Return the hints for `data`, a path or a data set's name. Raises `OperatorRefusal` if they cannot apply.
 
     Without any, those of an earlier attempt to approve this job are kept, or those of the job that it continues.
@@ -34,29 +33,43 @@ async def choose_hints(
         if given:
             raise OperatorRefusal(describe_inapplicable(given))
         return Hints()
-    earlier_data, earlier = await _earlier_hints(state, org, rows, job)
+    earlier_data, earlier = _earlier_hints(shown.journal, _lineage(shown, job))
     read_as = tuple(dict.fromkeys(given)) or (earlier if earlier_data == data else ())
     notes = [f"your data is read with {as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
+    if not read_as and not earlier and JobSpec.lenient(job.terms.recipe).start is not None:
+        # Only the ledger says which job a model comes from, so it could hide the one that had hints.
+        earlier_data, earlier = data, _last_hints(shown.journal, data)
     if dropped := [hint for hint in earlier if hint not in read_as]:
         notes.append(f"your earlier approval of {earlier_data} had {as_options(dropped)}, which this one doesn't use")
     return Hints(read_as, tuple(notes))
 
 
-async def _earlier_hints(
-    state: StateReader, org: OrgId, rows: ApprovedRows, job: JobView
-) -> tuple[str, tuple[str, ...]]:
-    for id_ in _lineage(state, org, job):
-        if (selection := await rows.selection(id_)) is not None:
-            data = selection.path if isinstance(selection, FileCommitment) else selection.data
-            # A new approval has a new row count, so it needn't keep the earlier rule.
-            return data, tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
+def _earlier_hints(journal: Journal, jobs: Iterable[Digest]) -> tuple[str, tuple[str, ...]]:
+    """The data and the hints of the first of these jobs that has a permit."""
+    for id_ in jobs:
+        if (options := find_options(journal, id_)) is not None:
+            return data_name(options.selection), _hints_of(options.selection)
     return "", ()
 
 
-def _lineage(state: StateReader, org: OrgId, job: JobView) -> Iterator[Digest]:
+def _last_hints(journal: Journal, data: str) -> tuple[str, ...]:
+    """Those of the newest permit for this data that has any."""
+    for permit in reversed(journal.permits(Kind.JOB, stopped=True)):
+        selection = options_of(permit).selection
+        if data_name(selection) == data and (hints := _hints_of(selection)):
+            return hints
+    return ()
+
+
+def _hints_of(selection: Selection) -> tuple[str, ...]:
+    # A new approval has a new row count, so it needn't keep the earlier rule.
+    return tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
+
+
+def _lineage(shown: Shown, job: JobView) -> Iterator[Digest]:
     """The job, and then the jobs whose model it starts from."""
     yield job.id
     if (start := JobSpec.lenient(job.terms.recipe).start) is not None:
-        for earlier in training.jobs_of(view(state, training.CONTRACT), org):
+        for earlier in training.jobs_of(view(shown.state, training.CONTRACT), shown.org):
             if earlier.result is not None and earlier.result.model.hex() == start.sha256:
                 yield earlier.id

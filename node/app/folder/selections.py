@@ -30,6 +30,11 @@ class SelectedDataSet:
 Selection = FileCommitment | SelectedDataSet
 
 
+def data_name(selection: Selection) -> str:
+    """The path of a file, or the name of a data set."""
+    return selection.path if isinstance(selection, FileCommitment) else selection.data
+
+
 def fingerprint_of(selection: Selection) -> Digest | None:
     """What identifies the data in an approval; None in the oldest records."""
     return selection.commitment if isinstance(selection, FileCommitment) else selection.root

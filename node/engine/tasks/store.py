@@ -110,16 +110,23 @@ class TaskStore:
         if is_held:
             self._write(self._review_marker(range_id), b"")
 
-    def mark_listed(self, range_id: RangeId) -> None:
-        """Note that a person was shown a held result."""
-        if range_id not in self.listed(range_id.task):
-            self._write(self._folder / "listed" / f"{range_id.task.hex()}-{range_id.start}", b"")
+    def mark_listed(self, range_id: RangeId, person: str) -> None:
+        """Note that a person was shown a held result. That outlasts the result."""
+        marker = self._listing(range_id.task, person) / str(range_id.start)
+        if not marker.exists():
+            self._write(marker, b"")
 
-    def listed(self, id_: Digest) -> set[RangeId]:
-        """The ranges of a task whose results a person was shown, even if they are deleted."""
-        paths = self._folder.glob(f"listed/{id_.hex()}-*")
-        starts = (path.name.partition("-")[2] for path in paths)
-        return {RangeId(id_, int(start)) for start in starts if start.isdigit()}
+    def is_unread(self, range_id: RangeId, person: str) -> bool:
+        """Whether a result has arrived since a person listed the task's results.
+
+        One who never listed them may have done so under another name, or may rely on any of those who have.
+        """
+        own = self._listing(range_id.task, person)
+        listings = [own] if own.exists() else own.parent.glob("*")
+        return not all((listing / str(range_id.start)).exists() for listing in listings)
+
+    def _listing(self, task: Digest, person: str) -> Path:
+        return self._folder / "listed" / task.hex() / hashlib.sha256(person.encode()).hexdigest()
 
     def was_held(self, range_id: RangeId) -> bool:
         """Whether a range has had a result to review, even if that is deleted."""

@@ -9,6 +9,7 @@ from node.analytics.data.choices import Choices, option
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
+from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.permits.approvals import family_of, has_other_terms, name_of, options_of
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.selections import Selection
@@ -34,6 +35,7 @@ class Earlier:
     selection: Selection
     stored: StudyChoices
     is_stopped: bool
+    has_queries: bool
 
     @property
     def columns(self) -> Collection[str]:
@@ -43,7 +45,8 @@ class Earlier:
     @property
     def is_void(self) -> bool:
         """Whether it was taken back before the version took effect."""
-        return self.is_stopped and len(self.version.approvals) < len(self.version.terms.owners)
+        has_begun = self.has_queries or len(self.version.approvals) >= len(self.version.terms.owners)
+        return self.is_stopped and not has_begun
 
 
 def permitted_versions(shown: Shown, study: StudyView) -> list[StudyView]:
@@ -177,7 +180,7 @@ def last_standing(earlier: Sequence[Earlier]) -> Earlier | None:
 def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]) -> list[str]:
     """What omitting columns, or changing that choice after the queries of earlier versions, can reveal."""
     changed: set[str] = set()
-    for old in (each for each in earlier if each.version.asked):
+    for old in (each for each in earlier if each.has_queries):
         switched = {*spellings(old.stored.parsed.omit, plan.columns)} ^ {*omit}
         changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
@@ -186,7 +189,9 @@ def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]
         f"WARNING: you change whether you omit {listed(sorted(changed))}, after the study has had queries. Repeating "
         f"one of them can reveal {risk}. To avoid that, keep your earlier choice, or withdraw"
     )
-    return [warning] if changed else notes if omit else []
+    if changed:
+        return [warning]
+    return notes if omit else []
 
 
 def why_omissions_unclear(earlier: Sequence[Earlier], plan: Plan, decided: Collection[str]) -> str:
@@ -211,6 +216,30 @@ def why_omissions_unclear(earlier: Sequence[Earlier], plan: Plan, decided: Colle
         f"you omitted {', '.join(gone)}, which this version lacks, and it has new columns. For each of them, pass "
         f"--omit if it has the same values, or else --include: {' '.join(option('--omit', name) for name in new)}"
     )
+
+
+def why_undecided(others: Iterable[TableUse], plan: Plan, decided: Collection[str]) -> str:
+    """What the owner must decide about the columns that it omits from `others`, which are studies of the same table."""
+    for use in others:
+        omitted = () if use.stored is None else spellings(use.stored.parsed.omit, plan.columns)
+        if names := [name for name in omitted if name not in decided]:
+            return (
+                f"you omit {', '.join(names)} of this table in study {use.study.hex()[:8]}, and this study amends a "
+                "version that you have not approved. For each of them, pass --omit, or else --include: "
+                f"{' '.join(option('--omit', name) for name in names)}"
+            )
+    return ""
+
+
+def separate_study_notes(others: Sequence[TableUse]) -> list[str]:
+    """For an amendment that the owner could mistake for a version of `others`, which are studies of the same table."""
+    if not others:
+        return []
+    ids = ", ".join(dict.fromkeys(use.study.hex()[:8] for use in others))
+    return [
+        f"WARNING: this is not a version of your other studies of this table ({ids}). It shares no options or limits "
+        "with them, and withdrawing from them doesn't end it"
+    ]
 
 
 def lost_drops(choices: Choices, plan: Plan) -> list[str]:

@@ -6,22 +6,19 @@ The difference of two such results is that owner's sums, which may be those of a
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
-from node.app.folder.commitments import FileCommitment
+from node.app.daemon.studies.table_uses import Table
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.permits.approvals import read_selection
+from node.app.folder.selections import data_name
 from node.app.folder.study_records import StudyRecords
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
-from node.engine.training.algorithms.statistics import plan_of
+from node.base.types import OrgId
 from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.system import head
 from node.ml.ports import LearnerError
-
-Table = tuple[str, Digest]
-"""The name of a file or data set, and the SHA-256 of its content. Tables that share either count as the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,26 +57,6 @@ class OwnerConsent:
         )
         return [warning] if earlier else []
 
-    def level_warnings(self, study: StudyView, table: Table) -> list[str]:
-        """Name the studies of this table at another level of disclosure, whose results an analyst could compare."""
-        level = plan_of(study).disclosure
-        others = [
-            other.id.hex()[:8]
-            for other in self._others(study)
-            if (other.asked or self._is_rival(other, study)) and plan_of(other).disclosure != level
-            if other.privacy is None and self._uses(other, table)
-        ]
-        warning = (
-            f"WARNING: this table is also in {'guarded' if level == 'exact' else 'exact'} studies "
-            f"({', '.join(others)}). The rules of a guarded study don't protect it from anyone who gets exact results"
-        )
-        if level == "private":
-            warning = (
-                f"WARNING: this table is also in studies that are not private ({', '.join(others)}). The guarantee "
-                "doesn't cover their results"
-            )
-        return [warning] if others else []
-
     def _why_not(self, study: StudyView, table: Table | None, others: list[StudyView]) -> str | None:
         for other in others:
             # An owner that approves the later study is warned about the earlier one, but not the reverse.
@@ -116,7 +93,7 @@ class OwnerConsent:
             return None
         if selection is None:
             return None
-        return selection.path if isinstance(selection, FileCommitment) else selection.data, sha256
+        return data_name(selection), sha256
 
     def _others(self, study: StudyView) -> list[StudyView]:
         own = studies.studies_of(view(self.state, studies.CONTRACT), self.org)

@@ -6,11 +6,8 @@ from collections.abc import Iterable, Mapping
 from node.analytics.data.choices import option
 from node.analytics.spec.names import listed
 from node.analytics.worker.messages import Compared
-from node.app.folder.permits.approvals import read_selection
+from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.selections import SelectedDataSet
-from node.app.folder.settings import Folder
-from node.base.types import OrgId
-from node.ledger.contracts.studies import StudyState, StudyView
 
 EXPOSURE = (
     "WARNING: comparing new results with earlier ones can expose the excluded persons: that they were in your data, "
@@ -19,17 +16,13 @@ EXPOSURE = (
 _UNPROTECTED = "the cohort-difference rule does not apply across versions"
 
 
-def versions_in_use(folder: Folder, org: OrgId, others: Iterable[StudyView], data: str) -> list[SelectedDataSet]:
-    """The versions of a data set in studies that have had queries, or still can. Blocking; raises `LearnerError`."""
-    versions = []
-    for study in others:
-        if study.asked or study.state in (StudyState.PROPOSED, StudyState.ACTIVE):
-            # Without an approval on the ledger, one may be on its way there.
-            approval = study.approval_of(org)
-            selection = read_selection(folder, study.id, None if approval is None else approval.data)
-            if isinstance(selection, SelectedDataSet) and selection.data == data:
-                versions.append(selection)
-    return list({version.root: version for version in versions}.values())
+def versions_in_use(uses: Iterable[TableUse], data: str) -> list[SelectedDataSet]:
+    """The versions of a data set in other studies."""
+    versions = {}
+    for use in uses:
+        if isinstance(use.selection, SelectedDataSet) and use.selection.data == data:
+            versions[use.selection.root] = use.selection
+    return list(versions.values())
 
 
 def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in_use: bool) -> str | None:

@@ -1,0 +1,211 @@
+"""Chooses the data and the options of a study's approval: those that the operator names, and its last permit's."""
+
+import asyncio
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from pydantic import TypeAdapter, ValidationError
+
+from node.analytics.data.choices import Choices
+from node.analytics.errors import AnalyticsError
+from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.studies.amendments import (
+    Earlier,
+    carried_choices,
+    last_standing,
+    lost_drops,
+    lost_versions,
+    merged,
+    omission_notes,
+    permitted_versions,
+    spellings,
+    why_omissions_unclear,
+)
+from node.app.daemon.studies.table_uses import has_queries
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file
+from node.app.folder.data_import import without_fingerprint
+from node.app.folder.permits.approvals import find_options, name_of
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import SelectedDataSet, data_name, fingerprint_of
+from node.app.folder.study_choices import as_options
+from node.app.folder.study_records import StudyRecords
+from node.base.errors import describe_errors
+from node.base.ports import Entropy, StateReader
+from node.base.types import Digest, OrgId
+from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import Used
+from node.operator import OperatorRefusal, StudyOptions
+
+_VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
+_COLUMNS = TypeAdapter(tuple[str, ...])
+CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
+
+
+@dataclass(frozen=True, slots=True)
+class Chosen:
+    """The data of an approval, and how it is read."""
+
+    selection: FileCommitment | SelectedDataSet
+    used: tuple[Used, ...]
+    choices: Choices
+    read_as: tuple[str, ...]
+    notes: tuple[str, ...] = ()
+    expected: Digest | None = None
+    """The SHA-256 that a reused file must still have."""
+    include: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return data_name(self.selection)
+
+    @property
+    def commitment(self) -> Digest:
+        commitment = self.selection.commitment if isinstance(self.selection, FileCommitment) else self.selection.root
+        assert commitment is not None, "only old jobs lack the root"
+        return commitment
+
+
+class StudyChooser:
+    """Methods raise `OperatorRefusal`, `AnalyticsError` and `OSError`."""
+
+    def __init__(
+        self, org: OrgId, state: StateReader, chooser: DataChooser, records: StudyRecords, entropy: Entropy
+    ) -> None:
+        self._org = org
+        self._state = state
+        self._chooser = chooser
+        self._records = records
+        self._entropy = entropy
+
+    async def choose(self, study: StudyView, options: StudyOptions) -> Chosen:
+        """What an approval with these options uses. Nothing is stored."""
+        fields = dict(options.choices)
+        try:
+            include = _COLUMNS.validate_python(fields.pop("include", ()))
+            added = Choices.model_validate(fields)
+        except ValidationError as error:
+            raise OperatorRefusal(f"invalid choices: {describe_errors(error)}") from error
+        plan = plan_of(study)
+        for name in include:
+            plan.column(name)
+        earlier = await asyncio.to_thread(self.earlier, study)
+        unrecorded = lost_versions(self.shown(), study, earlier)
+        last = last_standing(earlier)
+        carried = carried_choices(earlier, plan)
+        hints = () if last is None else last.stored.read_as
+        read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
+        lost = [] if last is None else lost_drops(last.stored.parsed, plan)
+        if options.data or options.data_set:
+            if why := why_omissions_unclear(earlier, plan, (*carried.omit, *added.omit, *include)):
+                raise OperatorRefusal(why)
+            # The other options describe the earlier table, and may not fit another.
+            chosen = await self._select(study, options, merged(Choices(omit=carried.omit), added))
+            if last is not None and without_fingerprint(chosen.name) == without_fingerprint(data_name(last.selection)):
+                chosen = replace(chosen, choices=merged(carried, added), read_as=read_as)
+        else:
+            last = _reusable(earlier, unrecorded, lost)
+            chosen = await self._reuse(study, last, replace(options, read_as=read_as), merged(carried, added))
+        # A plan may have two spellings of one column of the table.
+        omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
+        omit = tuple(name for name in omitted if name in added.omit or name not in include)
+        # An acceptance that a guarded version stored would carry over to an exact one.
+        accepts = chosen.choices.accept_exact and plan.disclosure == "exact"
+        choices = chosen.choices.model_copy(update={"omit": omit, "accept_exact": accepts})
+        before, now = [*as_options(carried, hints), *lost], as_options(choices, chosen.read_as)
+        notes = [
+            f"{label}: {' '.join(texts)}"
+            for label, texts in (
+                ("these options of your earlier approval still apply", [text for text in before if text in now]),
+                ("WARNING: these options no longer apply", [text for text in before if text not in now]),
+            )
+            if texts
+        ]
+        notes += [
+            f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so the options that you "
+            "added there, such as --omit, no longer apply"
+            for version in unrecorded
+        ]
+        if plan.disclosure == "guarded":
+            notes += omission_notes(earlier, plan, omit)
+        if last is not None and not (options.data or options.data_set):
+            notes.append(f"reusing {chosen.name}, with which you approved study {last.version.id.hex()[:8]}")
+        return replace(chosen, choices=choices, notes=tuple(notes), include=include)
+
+    def shown(self) -> Shown:
+        """The current ledger and journal."""
+        return Shown(self._org, self._state, journal_of(self._records.folder).read())
+
+    def earlier(self, study: StudyView) -> list[Earlier]:
+        """The readable permits from which an approval starts, newest first. A repeated one has its own. Blocking."""
+        shown = self.shown()
+        is_repeated = study.approval_of(self._org) is not None or bool(shown.journal.releases(name_of(study)))
+        if is_repeated and (own := self._permit_of(shown, study)):
+            return [replace(own, is_stopped=False)]
+        permits = [self._permit_of(shown, version) for version in permitted_versions(shown, study)]
+        return [permit for permit in permits if permit is not None]
+
+    def _permit_of(self, shown: Shown, version: StudyView) -> Earlier | None:
+        if (options := find_options(shown.journal, version.id)) is not None:
+            with suppress(AnalyticsError):
+                stored = self._records.choices(version.id, options.fingerprint)
+                is_stopped = shown.journal.stop(name_of(version)) is not None
+                return Earlier(version, options.selection, stored, is_stopped, has_queries(shown, version.id))
+        return None
+
+    async def _select(self, study: StudyView, options: StudyOptions, choices: Choices) -> Chosen:
+        if options.data_set:
+            versioned = _VERSIONED.fullmatch(options.data_set)
+            data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
+            if number is None and (own := study.approval_of(self._org)) is not None:
+                number = await self._chooser.number_of(data, own.data)
+            selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
+            return Chosen(selection, used, choices, options.read_as)
+        name = self._chooser.name(options.data)
+        path = self._chooser.file(name)
+        if path.is_dir():
+            raise OperatorRefusal(f"{options.data} is a folder, but a study needs one table")
+        # Each attempt has its own salt, so the commitment on the ledger identifies its choices too.
+        committed = await asyncio.to_thread(commit_file, path, name, self._entropy.bytes(SALT_BYTES))
+        return Chosen(committed, (), choices, options.read_as)
+
+    async def _reuse(self, study: StudyView, earlier: Earlier, options: StudyOptions, choices: Choices) -> Chosen:
+        """Select exactly the data of an earlier approval."""
+        match earlier.selection:
+            case FileCommitment(path=path):
+                options = replace(options, data=path)
+            case SelectedDataSet(data=data, number=number):
+                approval = earlier.version.approval_of(self._org)
+                grants = [] if approval is None else [used.basis for used in approval.used if used.basis]
+                options = replace(options, data_set=f"{data}@{number}", basis=next(iter(grants), b""))
+        try:
+            chosen = await self._select(study, options, choices)
+        except OperatorRefusal as error:
+            raise OperatorRefusal(f"{error}\nThat is the data of your earlier approval; {CHOOSE_AGAIN}") from error
+        if isinstance(chosen.selection, FileCommitment):
+            chosen = replace(chosen, expected=earlier.stored.sha256)
+        elif chosen.commitment != fingerprint_of(earlier.selection):
+            raise OperatorRefusal(f"{options.data_set} is not the version that you approved; {CHOOSE_AGAIN}")
+        return chosen
+
+
+def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost: Sequence[str]) -> Earlier:
+    """The permit whose data an approval takes if it names none. `lost` are its `lost_drops`."""
+    if unrecorded:
+        id_ = unrecorded[0].id.hex()[:8]
+        raise OperatorRefusal(
+            f"cannot reuse your earlier approval of study {id_}, whose record is lost; {CHOOSE_AGAIN}"
+        )
+    standing = [each for each in earlier if not each.is_void]
+    if not standing:
+        raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
+    last, *before = standing
+    if last.is_stopped and before and before[0].stored.sha256 != last.stored.sha256:
+        ended, kept = (each.version.id.hex()[:8] for each in (last, before[0]))
+        raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; {CHOOSE_AGAIN}")
+    if lost:
+        raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {CHOOSE_AGAIN}")
+    return last

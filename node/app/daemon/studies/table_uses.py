@@ -1,0 +1,90 @@
+"""This member's other studies, whose results an analyst could compare. The journal lists them, not the ledger."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import decode_plan
+from node.app.folder.data_import import without_fingerprint
+from node.app.folder.permits.approvals import attempts, name_of
+from node.app.folder.permits.shown import Shown, id_in
+from node.app.folder.selections import Selection, data_name
+from node.app.folder.study_choices import StudyChoices
+from node.app.folder.study_records import StudyRecords
+from node.base.types import Digest
+from node.core.permits import Kind, Name
+from node.core.permits.journal import FINISHED
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyView
+
+Table = tuple[str, Digest]
+"""The name of a file or data set, and the SHA-256 of its content. Tables that share either count as the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableUse:
+    """An approval of a study that has had queries, or still can."""
+
+    study: Digest
+    family: str
+    plan: bytes | None
+    """None if the approval was imported without its ledger."""
+    selection: Selection
+    stored: StudyChoices | None
+    """None if they are damaged."""
+    has_queries: bool
+
+    def is_of(self, table: Table) -> bool:
+        """Whether the study has this table."""
+        name, sha256 = table
+        if self.stored is not None and self.stored.sha256 == sha256:
+            return True
+        return without_fingerprint(name) == without_fingerprint(data_name(self.selection))
+
+
+def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> Iterator[TableUse]:
+    """The approvals of all other studies and versions, newest first. Blocking; raises `OSError`."""
+    for permit in reversed(shown.journal.permits(Kind.STUDY, stopped=True)):
+        id_ = id_in(permit.name.subject)
+        is_open = shown.journal.stop(permit.name) is None and permit.expires_ms != FINISHED
+        is_queried = has_queries(shown, id_)
+        if permit.name == name_of(study) or not (is_open or is_queried):
+            continue
+        for options in attempts(shown.journal, id_):
+            stored = None
+            with suppress(AnalyticsError):
+                stored = records.choices(id_, options.fingerprint)
+            plan = None if options.study is None else options.study.plan
+            yield TableUse(id_, permit.family, plan, options.selection, stored, is_queried)
+
+
+def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[str]:
+    """Name the studies of a table at another level of disclosure. An amendment replaces those of its `family`."""
+    others = []
+    for use in uses:
+        is_replaced = use.family == family and not use.has_queries
+        if not is_replaced and use.plan is not None and decode_plan(use.plan).disclosure not in (level, "private"):
+            others.append(use.study.hex()[:8])
+    if not others:
+        return []
+    ids = ", ".join(dict.fromkeys(others))
+    if level == "private":
+        return [
+            f"WARNING: this table is also in studies that are not private ({ids}). The guarantee doesn't cover their "
+            "results"
+        ]
+    other_level = "guarded" if level == "exact" else "exact"
+    return [
+        f"WARNING: this table is also in {other_level} studies ({ids}). The rules of a guarded study don't protect it "
+        "from anyone who gets exact results"
+    ]
+
+
+def has_queries(shown: Shown, id_: Digest) -> bool:
+    """Whether the journal or the ledger has a query of a study. Only the ledger has those that a restore has lost."""
+    study = studies.study(view(shown.state, studies.CONTRACT), id_)
+    if study is not None and study.asked:
+        return True
+    return bool(shown.journal.releases(Name.of(Kind.STUDY, id_)))
