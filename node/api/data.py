@@ -3,13 +3,13 @@
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
 from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
+from node.api.data_results import Excluded, Extracted, Problem, Refreshed, Removed, Verified
 from node.api.data_versions import (
     delete_orphans,
     find_corruption,
@@ -33,7 +33,6 @@ from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
     DuplicateVersion,
-    OrphanCleanup,
     Vault,
     Version,
     VersionDamaged,
@@ -46,80 +45,6 @@ from node.operator import Outcome, topics
 if TYPE_CHECKING:
     from node.api.data_uses import Use
     from node.edge.databases.snapshot import Snapshot
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """A missing or corrupt part of a data set."""
-
-    name: str
-    version: int
-    chunk: int | None
-    """The chunk's index, or None if the version's metadata or key is affected."""
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
-class Verified:
-    """The result of verifying a vault."""
-
-    versions: int
-    problems: tuple[Problem, ...]
-    strays: tuple[OrphanCleanup, ...]
-    """Orphaned chunks of interrupted commands, which the verification deleted."""
-
-
-@dataclass(frozen=True, slots=True)
-class Extracted:
-    """A data set version that was extracted to files."""
-
-    version: int
-    files: tuple[Path, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Removed:
-    """A deleted version of a data set."""
-
-    version: int
-    strays: OrphanCleanup
-    """The outcome of deleting the chunks that were stored outside the member's folder."""
-    copies: tuple[dict[str, Any], ...]
-    """The encrypted replicas that other members still hold. `Sharing.release` deletes them."""
-    is_damaged: bool = False
-    """Whether the version's metadata was corrupt."""
-    ended: tuple[str, ...] = ()
-    """The jobs, studies and tasks that were using it at this member."""
-
-
-@dataclass(frozen=True, slots=True)
-class Refreshed:
-    """The result of running a data set's query again."""
-
-    version: int
-    """The latest version in the vault."""
-    rows: int
-    outcome: Outcome | None
-    """The registration of the new version; None if the result has not changed, so that nothing was added."""
-    column_changes: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Excluded:
-    """The result of excluding persons from a data set."""
-
-    version: int
-    """The latest version in the vault, which has none of the persons."""
-    rows: int
-    """How many rows were removed. If none, no version was added."""
-    unmatched: tuple[str, ...]
-    """The new ids that no version has. They are kept out of later versions too."""
-    stopped: tuple[str, ...]
-    """The jobs and tasks that have ended at this member, and the studies that are paused."""
-    outcome: Outcome | None
-    """The registration of the version, if this call registered it."""
-    is_pending: bool
-    """Whether the version has yet to be registered. Repeat the call for that."""
 
 
 class Data:

@@ -6,9 +6,9 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from node.api.data import Excluded
 from node.api.data_filtering import find_excluded, retire, stored_table, without_excluded
 from node.api.data_registration import NewVersion, add_version, publish_version
+from node.api.data_results import Excluded
 from node.api.data_study_copies import add_study_copies, add_study_copy
 from node.api.data_uses import Use, uses_of
 from node.api.data_versions import read_replicas
