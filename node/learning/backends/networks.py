@@ -12,10 +12,11 @@ from node.learning.backends.interface import Backend, Contribution, DryRun, Loca
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
 from node.learning.backends.scaling import initial_model
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.features import Features, features_of, labels_of, lazy_features_of, training_data, weights_of
 from node.learning.data.holdout import split_holdout
 from node.learning.data.persons import person_indices, with_unlabelled
-from node.learning.data.rows import Floats, Indices, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.scan import describe_examples
 from node.learning.data.streaming import StreamedRows
 from node.learning.data.streams import SHUFFLED_STREAM

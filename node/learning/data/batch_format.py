@@ -10,9 +10,9 @@ from typing import Final
 import numpy as np
 import torch
 
+from node.learning.data.arrays import Floats
 from node.learning.data.collation import numeric_array
 from node.learning.data.datasets import Examples
-from node.learning.data.rows import Floats
 from node.learning.data.scan import split_batch
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import build, program_function, wrap_program_errors

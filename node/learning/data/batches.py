@@ -10,11 +10,11 @@ from typing import Any, NamedTuple, TypeVar
 import numpy as np
 import torch
 
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.collation import tensors_in, to_device
 from node.learning.data.datasets import Examples, consecutive
 from node.learning.data.epochs import OwnEpochs
 from node.learning.data.features import BLOCK_ROWS, Features, LazyFeatures, Matrix
-from node.learning.data.rows import Floats, Indices
 from node.learning.data.sampling import Batching
 from node.learning.data.scan import describe_examples, rows_not_finite, split_batch
 from node.learning.spec.recipe import Recipe

@@ -7,9 +7,10 @@ from typing import Final
 
 import numpy as np
 
+from node.learning.data.arrays import Floats
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
-from node.learning.data.rows import Floats, Rows, untransformed
+from node.learning.data.rows import Rows, untransformed
 from node.learning.data.survival import times_and_events
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX

@@ -9,11 +9,12 @@ import numpy as np
 import torch
 from torch.utils.data import ChainDataset, ConcatDataset, Dataset, RandomSampler, Subset, WeightedRandomSampler
 
+from node.learning.data.arrays import Indices
 from node.learning.data.collation import collate, collate_stacked, numeric_array, tensors_in
 from node.learning.data.dataloader import IndexedLoader, Lookup, TrainingLoader
-from node.learning.data.rows import Indices, TargetScaling
 from node.learning.data.sampling import Batching, Sampling
 from node.learning.data.streams import Stream
+from node.learning.data.target_scaling import TargetScaling
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import wrap_program_errors
 

@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 
 import numpy as np
 
+from node.learning.data.arrays import Indices
 from node.learning.data.dataloader import Draw
 from node.learning.data.datasets import Examples, set_training
-from node.learning.data.rows import Indices
 from node.learning.data.sampling import Batching
 from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError

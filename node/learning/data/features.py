@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import numpy as np
 
 from node.learning.data.additions import additions_of
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
 from node.learning.data.dates import date_part
-from node.learning.data.rows import MISSING, Floats, Indices, Rows, TargetScaling
+from node.learning.data.rows import MISSING, Rows
 from node.learning.data.survival import rows_to_hide_among
+from node.learning.data.target_scaling import TargetScaling
 from node.learning.spec.columns import PART_SIZES, Date, Numeric, Survival
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe

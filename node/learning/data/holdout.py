@@ -15,8 +15,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.learning.data.arrays import Mask
 from node.learning.data.persons import with_persons
-from node.learning.data.rows import Mask, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.split import split_groups
 from node.learning.spec.recipe import Latest, Recipe
 from node.ml.ports import LearnerError

@@ -25,7 +25,8 @@ from node.learning.data.advice import (
     missing_options,
     rows_have,
 )
-from node.learning.data.rows import MISSING, UNKNOWN, Codes, Floats, Mask, RowNumbers, Rows, transformed
+from node.learning.data.arrays import Codes, Floats, Mask, RowNumbers
+from node.learning.data.rows import MISSING, UNKNOWN, Rows, transformed
 from node.learning.data.survival import signed_times
 from node.learning.data.undeclared import Undeclared, number_undeclared
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival

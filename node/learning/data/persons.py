@@ -15,7 +15,8 @@ import pyarrow as pa
 
 from node.base.limits import GROUP_IDS
 from node.base.read_hints import zeroed_counts
-from node.learning.data.rows import Indices, Mask, Rows
+from node.learning.data.arrays import Indices, Mask
+from node.learning.data.rows import Rows
 from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe

@@ -8,7 +8,8 @@ from typing import Final
 
 import numpy as np
 
-from node.learning.data.rows import Floats, Rows, transformed, untransformed
+from node.learning.data.arrays import Floats
+from node.learning.data.rows import Rows, transformed, untransformed
 from node.learning.spec.columns import Numeric
 from node.learning.spec.distribution import differs, format_value
 from node.learning.spec.preprocessing import Preprocessing, Standardization

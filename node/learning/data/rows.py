@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pyarrow as pa
 
+from node.learning.data.arrays import Codes, Floats, Mask
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Boolean, Categorical, Numeric
 from node.learning.spec.statistics import categories_of
@@ -19,22 +20,6 @@ PARTITION_VARIABLE: Final = "LEPTON_PARTITION"
 """Environment variable with the member's position among a job's participants, such as 0/4. Unset without a job."""
 MISSING: Final = -1
 UNKNOWN: Final = -2
-
-Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
-Codes = np.ndarray[tuple[int], np.dtype[np.int32]]
-Mask = np.ndarray[tuple[int], np.dtype[np.bool_]]
-Indices = np.ndarray[Any, np.dtype[np.int64]]
-RowNumbers = np.ndarray[tuple[int], np.dtype[np.int64]]
-
-
-@dataclass(frozen=True, slots=True)
-class TargetScaling:
-    """Standardizes regression targets, and clips them to [low, high]."""
-
-    mean: float
-    scale: float
-    low: float
-    high: float
 
 
 @dataclass(frozen=True, slots=True)

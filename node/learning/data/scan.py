@@ -8,9 +8,10 @@ import numpy as np
 import torch
 from blake3 import blake3
 
+from node.learning.data.arrays import Indices
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
-from node.learning.data.rows import Indices, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import bytes_of

@@ -14,9 +14,10 @@ import numpy as np
 import pyarrow as pa
 
 from node import tables
+from node.learning.data.arrays import Codes, Mask, RowNumbers
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.parsing import Matching, is_example, parse_rows, select_rows
-from node.learning.data.rows import Codes, Mask, RowNumbers, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.table import (
     checked_batches,
     collect_rows,

@@ -7,6 +7,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.learning.data.additions import coded_differently, notes_on_additions
+from node.learning.data.arrays import Floats
 from node.learning.data.code_scan import CODES_MAX
 from node.learning.data.codes import suspected_codes
 from node.learning.data.examples import check_classes, read_rows
@@ -14,7 +15,7 @@ from node.learning.data.features import require_enough_examples, rows_to_train_o
 from node.learning.data.holdout import split_holdout
 from node.learning.data.persons import notes_on_unit, published_count, with_persons
 from node.learning.data.ranges import outside_recipe
-from node.learning.data.rows import Floats, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
 from node.learning.spec.columns import Numeric, Survival

@@ -13,8 +13,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
+from node.learning.data.arrays import Mask, RowNumbers
 from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
-from node.learning.data.rows import Mask, RowNumbers, Rows
+from node.learning.data.rows import Rows
 from node.learning.spec.columns import Categorical, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError

@@ -8,10 +8,10 @@ import numpy as np
 
 from node.learning.backends import backend_for
 from node.learning.backends.interface import LocalJob, Split
+from node.learning.data.arrays import Floats
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask
 from node.learning.data.persons import person_indices, with_persons
-from node.learning.data.rows import Floats
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import SECRET_SEEDS_VARIABLE

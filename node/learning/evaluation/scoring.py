@@ -14,11 +14,12 @@ from typing import Final
 import numpy as np
 
 from node.learning.backends import backend_for
+from node.learning.data.arrays import Floats, Mask
 from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
 from node.learning.data.persons import is_published_count, with_persons
-from node.learning.data.rows import Floats, Mask, Rows
+from node.learning.data.rows import Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
 from node.learning.metrics.influence import Groups, error_terms

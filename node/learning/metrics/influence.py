@@ -10,7 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from node.learning.data.rows import Floats, Mask, untransformed
+from node.learning.data.arrays import Floats, Mask
+from node.learning.data.rows import untransformed
 from node.learning.data.survival import times_and_events
 from node.learning.metrics.concordance import concordance_influence
 from node.learning.metrics.formulas import BINS, PROBABILITY_MIN, probability_bins

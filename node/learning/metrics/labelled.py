@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, replace
 
-from node.learning.data.rows import Floats, untransformed
+from node.learning.data.arrays import Floats
+from node.learning.data.rows import untransformed
 from node.learning.metrics.concordance import evaluate_survival
 from node.learning.metrics.formulas import (
     average_precision,

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.features import Features
-from node.learning.data.rows import Floats, Indices
 from node.learning.program.seeding import round_secret
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.training.model import train

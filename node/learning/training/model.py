@@ -16,11 +16,12 @@ import torch
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.batches import Batches, inputs_by_row, inputs_in_order
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
 from node.learning.data.features import Features, LazyFeatures
-from node.learning.data.rows import Floats, Indices, Rows, untransformed
+from node.learning.data.rows import Rows, untransformed
 from node.learning.program.devices import place
 from node.learning.program.errors import ProgramError
 from node.learning.program.instance import instance_of

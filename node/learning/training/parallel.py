@@ -20,8 +20,8 @@ from torch import distributed, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parallel import DistributedDataParallel
 
+from node.learning.data.arrays import Indices
 from node.learning.data.batches import Batch, Batches
-from node.learning.data.rows import Indices
 from node.learning.program.loader import averaged_tensors, program_function
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival

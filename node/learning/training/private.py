@@ -10,9 +10,9 @@ from typing import Final
 import torch
 from torch import nn
 
+from node.learning.data.arrays import Floats, Indices
 from node.learning.data.batches import Batches
 from node.learning.data.holdout import HOLDOUT_DIVISOR
-from node.learning.data.rows import Floats, Indices
 from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 import torch
 
-from node.learning.data.rows import Floats, Indices
+from node.learning.data.arrays import Floats, Indices
 
 
 class PersonGroups:

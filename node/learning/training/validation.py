@@ -11,9 +11,10 @@ import numpy as np
 import torch
 from torch import nn
 
+from node.learning.data.arrays import Floats
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
-from node.learning.data.rows import Floats, Rows
+from node.learning.data.rows import Rows
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import config_of, format_names, program_function, wrap_program_errors

@@ -8,8 +8,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.learning.data.arrays import Floats
 from node.learning.data.holdout import split_holdout
-from node.learning.data.rows import Floats, Rows
+from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, block_rows, read_or_stream
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import Recipe
