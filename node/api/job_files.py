@@ -11,7 +11,7 @@ from node.app.tasks.allowlist import Programs
 from node.base.types import Digest
 from node.common.units import counted
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.programs.bundle import SOURCE_BYTES_MAX, files_in
 
 

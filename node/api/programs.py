@@ -23,8 +23,8 @@ from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.program.catalog import source_to_run
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program
-from node.learning.spec.recipe_checks import WITHOUT_LABEL
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import WITHOUT_LABEL
 from node.ml.ports import LearnerError
 from node.operator import topics
 from node.operator.actor import caller

@@ -16,7 +16,7 @@ from node.cli.common import call_member
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import print_notes
 from node.learning.program.catalog import builtin_programs, is_builtin
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.programs.bundle import files_in, is_bundle
 from node.programs.requirements import RequirementError, require_installed, requirements_of
 from node.programs.sandbox import describe_sandbox

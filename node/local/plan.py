@@ -23,7 +23,8 @@ from node.learning.data.split import deal, split, write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names

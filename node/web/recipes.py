@@ -10,7 +10,9 @@ from node.learning.program.catalog import TRAINING_PROGRAMS
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Latest, Logistic, Perceptron, Program, Recipe, Training
+from node.learning.spec.models import Logistic, Perceptron, Program
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import Latest, Training
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.web.charts import loss_title, title_of

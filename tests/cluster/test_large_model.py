@@ -20,7 +20,7 @@ import torch
 
 from node.api import Member
 from node.app.folder.settings import read_settings
-from node.learning.spec.recipe import PARAMETERS_MAX
+from node.learning.spec.settings import PARAMETERS_MAX
 from tests.tools.soak.wires import Wires
 
 pytestmark = [pytest.mark.long, pytest.mark.real_exec, pytest.mark.timeout(1_800)]

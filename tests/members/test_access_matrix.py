@@ -36,7 +36,7 @@ from node.engine.transfer.requests import (
     KeyRequest,
     RecordRequest,
 )
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts import access, replicas, tasks
 from node.ledger.contracts.access import Ask, Fetch, Revoke, Seal, store
 from node.ledger.contracts.agreements import Operation

@@ -22,7 +22,7 @@ from node.engine.exchange.requests import ask_for
 from node.engine.submitter import VALID_MS, Submitter
 from node.engine.transfer.requests import DigestsRequest, Fetching
 from node.learning.program.catalog import builtin_programs
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts import access, agreements, sharing, studies, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view

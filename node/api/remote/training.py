@@ -25,7 +25,7 @@ from node.app.jobs.stored_model import require_job_model
 from node.base.atomic_files import atomic_write
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.operator import Outcome
 from node.programs.extra_files import digest_of
 

@@ -10,7 +10,7 @@ from node.edge.vault.sources import IMAGES
 from node.learning.spec.families import FEDAVG
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
-from node.learning.spec.recipe import Privacy
+from node.learning.spec.settings import Privacy
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan

@@ -17,7 +17,8 @@ from node.engine.training.starts import stage_start
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_forest, optimizer_digest, start_of
-from node.learning.spec.recipe import Recipe, Start, canonical_json
+from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.settings import Start
 from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX

@@ -24,8 +24,10 @@ from node.learning.program.start_recipe import with_start
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_model, open_start, start_of
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion, canonical_json
+from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.size import require_size
 from node.ledger.contracts.training import JobTerms
 from node.ledger.contracts.training.types import EXPONENT_MAX

@@ -24,7 +24,7 @@ from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomicall
 from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.outputs import OutputSettings
 from node.learning.worker.remote import HostSettings, RemoteWorker

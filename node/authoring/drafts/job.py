@@ -39,7 +39,7 @@ from node.learning.data.survival import times_and_events
 from node.learning.data.table import joined
 from node.learning.spec.columns import Survival
 from node.learning.spec.families import TABULAR, Family, Feature
-from node.learning.spec.recipe_checks import SURVIVAL_NOT_PRIVATE
+from node.learning.spec.recipe import SURVIVAL_NOT_PRIVATE
 from node.ledger.contracts.schemas import SchemaColumn
 from node.ml.ports import LearnerError
 from node.tables import (

@@ -17,7 +17,7 @@ from node.authoring.files.program_table import expand_files
 from node.base.errors import ExplainedError
 from node.base.output_links import require_no_output_link
 from node.learning.spec.families import INITIAL_ARRAYS
-from node.learning.spec.recipe import EXTRA_FILES_MAX
+from node.learning.spec.models import EXTRA_FILES_MAX
 from node.programs.bundle import PATH_PATTERN, SINGLE_FILE, conflicting_path, files_in, pack
 from node.programs.extra_files import digest_of, is_code
 

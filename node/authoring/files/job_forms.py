@@ -9,7 +9,8 @@ from node.authoring.files.about_table import AboutTable
 from node.learning.spec.columns import CHECKBOX_SINCE
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import STEPS_SINCE, Recipe, Training
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import STEPS_SINCE, Training
 from node.learning.spec.trees import Trees
 
 

@@ -34,7 +34,7 @@ from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
 from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import UNUSED_TRAINING, PrivacySettings
+from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
 from node.learning.spec.size import require_size
 from node.ledger.contracts.about import ABOUT_SINCE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX

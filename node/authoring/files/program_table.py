@@ -11,7 +11,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, field_validator, mo
 
 from node.base.output_links import require_no_output_link
 from node.learning.program.catalog import builtin_programs
-from node.learning.spec.recipe import EXTRA_FILES_MAX, SOURCE_CHARACTERS_MAX
+from node.learning.spec.models import EXTRA_FILES_MAX, SOURCE_CHARACTERS_MAX
 from node.programs.bundle import is_bundle, read_program
 from node.programs.extra_files import digest_of, is_code
 

@@ -13,7 +13,7 @@ from pydantic import Field, field_validator, model_validator
 
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import PrivacySettings
+from node.learning.spec.settings import PrivacySettings
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
 from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX

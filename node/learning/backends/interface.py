@@ -24,7 +24,8 @@ from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Recipe, StartVersion
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision

@@ -18,9 +18,10 @@ from node.learning.program.errors import NoPredictionsError
 from node.learning.program.instance import unsaved_buffer_notes
 from node.learning.program.loader import program_function
 from node.learning.spec.modelfile import fine_spans
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
-from node.learning.spec.recipe import Program, Recipe, canonical_json
+from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds

@@ -28,7 +28,8 @@ from node.learning.program.seeding import needs_secret_seeds
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Recipe, StartVersion
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.training.local import train_rounds
 from node.learning.training.model import check_private_program, predict_each, train
 from node.learning.training.parallel import join

@@ -6,6 +6,7 @@ from node.learning.data.advice import examples_of, rows_have
 from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.rows import MISSING, Rows
 from node.learning.spec.columns import Categorical
+from node.learning.spec.models import Perceptron, Program
 from node.learning.spec.open_categories import (
     can_add,
     in_tiers,
@@ -14,7 +15,7 @@ from node.learning.spec.open_categories import (
     union,
 )
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Perceptron, Program, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.tables.matcher import differing_in_zeros
 from node.tables.value_labels import why_coded_differently

@@ -9,8 +9,9 @@ from typing import Any
 
 import numpy as np
 
+from node.learning.spec.models import Perceptron
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Perceptron, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 
 Vector = np.ndarray[Any, np.dtype[np.float32]]

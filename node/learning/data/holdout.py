@@ -19,7 +19,8 @@ from node.learning.data.arrays import Mask
 from node.learning.data.persons import with_persons
 from node.learning.data.rows import Rows
 from node.learning.data.split import split_groups
-from node.learning.spec.recipe import Latest, Recipe
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import Latest
 from node.ml.ports import LearnerError
 from node.tables import TableError, as_text, column_names, file_source, open_rows, parse_read_as, plain, with_types
 

@@ -16,8 +16,7 @@ from node.learning.data.streams import Stream
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import bytes_of
 from node.learning.spec.columns import Numeric
-from node.learning.spec.recipe import Recipe
-from node.learning.spec.recipe_checks import WITHOUT_LABEL
+from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 
 _SCAN_ROWS: Final = 32
 """The batch size for validating a data set if the job trains on full batches."""

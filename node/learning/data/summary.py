@@ -20,7 +20,8 @@ from node.learning.data.streaming import StreamedRows
 from node.learning.data.survival import notes_on_events
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 from node.tables import SuspectedCode, describe_codes
 

@@ -13,8 +13,8 @@ from node.learning.export.onnxfile import OPSET
 from node.learning.export.tracing import trace
 from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Column, Date, Numeric
 from node.learning.spec.modelfile import finite_parameters
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Program
 
 EXAMPLES: Final = "examples"
 

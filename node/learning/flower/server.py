@@ -16,7 +16,7 @@ from node.learning.adapter.results import describe_failure
 from node.learning.flower import runtime, strategy
 from node.learning.flower.app import Config, FlowerError, NodeConfig, Settings, imported
 from node.learning.flower.behaviour import ADVICE, Behaviour, declared_rule, judge, overridden_methods
-from node.learning.spec.recipe import PARAMETERS_MAX
+from node.learning.spec.settings import PARAMETERS_MAX
 
 _TAU_MIN = 1e-5
 """A few times the precision of an update in a secure job with the default `max_update`."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from node.base.catalog import Catalog
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 
 FOLDER = Path(__file__).parent / "builtin"
 

@@ -11,7 +11,8 @@ from functools import lru_cache
 from typing import Any, Final
 
 from node.base.limits import GROUP_IDS
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 
 HOOK_PARAMETERS: Final = {
     "collate": ("examples",),

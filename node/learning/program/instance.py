@@ -16,8 +16,9 @@ from node.learning.program.errors import ProgramError
 from node.learning.program.loader import build, format_names, require_layout, unload_program, variables_of
 from node.learning.program.modes import merged_in_forward, overrides_modes, set_mode
 from node.learning.program.snapshot import Snapshot, constants
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Recipe
 
 
 class Instance:

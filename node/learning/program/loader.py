@@ -21,8 +21,9 @@ from node.learning.program.catalog import source_to_run
 from node.learning.program.errors import ProgramError
 from node.learning.program.helpers import is_helper
 from node.learning.program.seeding import seed_everything
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, width_of
-from node.learning.spec.recipe import FILES_VARIABLE, Program, Recipe
+from node.learning.spec.recipe import FILES_VARIABLE, Recipe
 from node.ml.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
 from node.ml.ports import LearnerError
 from node.programs.source import TOP_LEVEL, run_source, why_it_failed

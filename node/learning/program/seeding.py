@@ -16,7 +16,8 @@ import torch
 from torch.utils.data import DataLoader, get_worker_info
 
 from node.learning.program.catalog import is_builtin
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
 
 _SECRET_BYTES: Final = 32

@@ -3,7 +3,9 @@
 from node.learning.program.catalog import is_builtin
 from node.learning.spec.columns import Numeric
 from node.learning.spec.modelfile import start_of
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 
 
 def with_start(recipe: Recipe, file: bytes, version: StartVersion) -> Recipe:

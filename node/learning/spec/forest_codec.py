@@ -20,8 +20,7 @@ from node.learning.spec.fields import StrictModel, Text
 from node.learning.spec.forest import LEAF, Feature, Forest, Objective, Tree
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
-from node.learning.spec.recipe import COLUMNS_MAX, Recipe, canonical_json
-from node.learning.spec.recipe_checks import CLASSES_MIN
+from node.learning.spec.recipe import CLASSES_MIN, COLUMNS_MAX, Recipe, canonical_json
 from node.learning.spec.trees import DEPTH_MAX
 from node.ml.ports import LearnerError
 

@@ -17,16 +17,9 @@ from node.base.errors import describe_errors
 from node.base.text import unsafe_character
 from node.learning.spec.families import FAMILIES, FEDAVG, TABULAR, Family, family_of_kind
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.recipe import (
-    RECIPE_BYTES_MAX,
-    UNUSED_TRAINING,
-    Privacy,
-    Program,
-    Recipe,
-    Start,
-    Training,
-    canonical_json,
-)
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
+from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Training
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of

@@ -31,7 +31,7 @@ from node.learning.spec.preprocessing import (
     read_preprocessing,
     write_preprocessing,
 )
-from node.learning.spec.recipe import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
+from node.learning.spec.settings import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
 

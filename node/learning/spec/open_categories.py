@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 
 from node.learning.spec.columns import Categorical
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import SHARED_PLACES_VERSION, Trees
 from node.ml.ports import LearnerError
 

@@ -4,15 +4,12 @@ Nothing is inferred from the data. Recipes come from other members, so every fie
 rejected.
 """
 
-import hashlib
-import itertools
 import json
-from pathlib import PurePosixPath
-from typing import Annotated, Any, Final, Literal, Self
+from difflib import get_close_matches
+from typing import Any, Final, Self
 
 from pydantic import (
     Field,
-    StringConstraints,
     ValidationInfo,
     field_validator,
     model_validator,
@@ -22,15 +19,22 @@ from pydantic_core import PydanticKnownError
 from node.base.limits import GROUP_IDS
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
-from node.learning.spec.families import TABULAR, Family, family_of_kind
-from node.learning.spec.fields import Number, Shapes, StrictModel, Text
-from node.learning.spec.recipe_checks import check_recipe
+from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
+from node.learning.spec.fields import StrictModel, Text
+from node.learning.spec.models import Model, Perceptron, Program
+from node.learning.spec.settings import (
+    PLAIN_PYTORCH_VERSION,
+    UNUSED_TRAINING,
+    Latest,
+    Metric,
+    Privacy,
+    Start,
+    StartVersion,
+    Training,
+)
 from node.learning.spec.trees import Trees
-from node.ml.accounting import DEFAULT_DELTA, cost_of
-from node.ml.metrics import C_INDEX
-from node.ml.selection import LOSS, METRIC_NAME
-from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
-from node.programs.extra_files import CODE_SUFFIXES
+from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
+from node.ml.selection import LOSS
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""
@@ -43,253 +47,14 @@ FILES_VARIABLE: Final = "LEPTON_FILES"
 """Environment variable for the folder with a program's extra files. A process without it refuses to run programs."""
 SECRET_SEEDS_VARIABLE: Final = "LEPTON_SECRET_SEEDS"
 """Environment variable that is not empty while a task runs a model's program on a member's data set."""
-SOURCE_CHARACTERS_MAX: Final = 24 * 1024
-"""Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
-EXTRA_FILES_MAX: Final = 64
-SHARED_FILE_BYTES_MAX: Final = 64 << 30
-PARAMETERS_MAX: Final = 2**28
-"""Limit on a model's float32 values (1 GiB). Earlier protocol versions have a lower one: see `size`."""
-StartVersion = Literal[1, 2, 3]
-PLAIN_PYTORCH_VERSION: Final = 3
-"""The `Start` version from which programs train as in plain PyTorch."""
-STEPS_SINCE: Final = 4
-"""The first protocol version in which every member's daemon knows `steps_per_round`."""
-UNUSED_TRAINING: Final = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
-"""The `training` of a program with its own loop. It has no effect, but earlier releases require it."""
-
-
-Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
-FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
-Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
-
-
-class Logistic(StrictModel):
-    """Logistic regression, initialized to zero."""
-
-    kind: Literal["logistic"]
-
-    def shapes(self, inputs: int, outputs: int) -> Shapes:
-        """The model's tensors for these numbers of features and outputs."""
-        return _linear_layers(inputs, outputs)
-
-
-class Perceptron(StrictModel):
-    """A multilayer perceptron with ReLU hidden layers of the given widths."""
-
-    added = ("bins", "bins_limit")
-    kind: Literal["mlp"]
-    hidden: tuple[Annotated[int, Field(ge=1, le=16_384)], ...] = Field(min_length=1, max_length=8)
-    """The width of each hidden layer, such as `[64, 32]`."""
-    bins: int = Field(default=0, ge=0, le=256, multiple_of=2)
-    """Number of bins in the piecewise-linear encoding of each numeric column (Gorishniy et al. 2022); 0 for none."""
-    bins_limit: int = Field(default=3, ge=1, le=100)
-    """The bins cover this many standard deviations on each side of the mean."""
-
-    def shapes(self, inputs: int, outputs: int) -> Shapes:
-        """The model's tensors for these numbers of features, including bins, and outputs."""
-        return _linear_layers(inputs, *self.hidden, outputs)
-
-
-def _linear_layers(*widths: int) -> Shapes:
-    return tuple(
-        (f"layers.{index}.{name}", shape)
-        for index, (inputs, outputs) in enumerate(itertools.pairwise(widths))
-        for name, shape in (("bias", (outputs,)), ("weight", (outputs, inputs)))
-    )
-
-
-class Program(StrictModel):
-    """A custom model: a Python file or folder whose `build_model` returns a `torch.nn.Module`.
-
-    The recipe contains the source or its digest, so participants approve and retain exactly the code that they run.
-    """
-
-    added = ("source", "sha256", "shared")
-    kind: Literal["program"]
-    source: str = Field(default="", max_length=SOURCE_BYTES_MAX)
-    """One file, or a folder packed by `node.programs.bundle`."""
-    sha256: Sha256 | None = None
-    """Set for a folder or a large file. The ledger's recipe then omits `source`; workers and model files have it."""
-    config: dict[Text, Setting | tuple[Setting, ...]] = Field(default={}, max_length=64)
-    """Settings passed to the program's functions."""
-    files: dict[FileName, Sha256] = Field(default={}, max_length=EXTRA_FILES_MAX)
-    """SHA-256 of each extra file, such as pretrained weights, by relative path."""
-    shared: dict[FileName, Annotated[int, Field(ge=0, le=SHARED_FILE_BYTES_MAX)]] = {}
-    """The size of each extra file that the proposer distributes. Participants supply their own copies of the others."""
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.sha256 is None and not 1 <= len(self.source) <= SOURCE_CHARACTERS_MAX:
-            raise ValueError(f"source: must have 1 to {SOURCE_CHARACTERS_MAX} characters; use `file` for more")
-        if self.source and self.sha256 not in (None, hashlib.sha256(self.source.encode()).hexdigest()):
-            raise ValueError("source: does not match sha256")
-        if not self.shared.keys() <= self.files.keys():
-            raise ValueError("shared: may list only names from `files`")
-        if (name := conflicting_path(self.files)) is not None:
-            raise ValueError(f"files: the name {name} is used twice")
-        if code := [name for name in self.shared if name.lower().endswith(CODE_SUFFIXES)]:
-            raise ValueError(f"files: {code[0]} is code, which belongs in the program's folder where it is reviewed")
-        return self
-
-    @property
-    def file_names(self) -> list[str]:
-        """The keys of `config["files"]`: the extra files, and the folders that contain them."""
-        folders = {str(folder) for name in self.files for folder in PurePosixPath(name).parents[:-1]}
-        return [*self.files, *sorted(folders)]
-
-    @property
-    def family(self) -> Family:
-        """Whether it is a plain program, or wraps a Flower app or a training script."""
-        return family_of_kind(self.kind, self.config)
-
-    @property
-    def digest(self) -> str:
-        """SHA-256 of the source. Operators allow a program by this digest."""
-        return self.sha256 or hashlib.sha256(self.source.encode()).hexdigest()
-
-
-Model = Annotated[Logistic | Perceptron | Trees | Program, Field(discriminator="kind")]
-
-
-class Start(StrictModel):
-    """A reference to the file of initial parameters that the proposer distributes."""
-
-    sha256: Sha256
-    """SHA-256 of the file."""
-    values: int = Field(ge=1, le=PARAMETERS_MAX)
-    """Number of float32 values in the file. More than 67,108,864 need protocol version 3."""
-    frozen: Sha256 | None = None
-    """Digest of the frozen tensors, which must be identical at every participant."""
-    version: StartVersion = 1
-    """How a program is trained. Members that don't support the version cannot approve the job.
-
-    Version 1 averages BatchNorm statistics, discards unsaved state and reads all examples into memory. Version 2 pools
-    the statistics, rejects programs that depend on unsaved state, and reads examples lazily. Version 3 needs protocol
-    version 3, and follows plain PyTorch in training mode, units, 16-bit parameters and `DataLoader` settings.
-    """
-    rounds: int = Field(default=0, ge=0, lt=2**31)
-    """Rounds completed in earlier jobs. Learning rate schedules resume from this round."""
-
-    added = ("frozen", "version", "rounds")
-
-
-class Training(StrictModel):
-    """Hyperparameters for local training in each round."""
-
-    epochs: int | None = Field(default=None, ge=1, le=1000)
-    """Passes over the member's rows per training round. Required, unless `steps_per_round` is set."""
-    steps_per_round: int | None = Field(default=None, ge=1, le=100_000)
-    """Optimizer steps per training round, instead of `epochs`. Each round continues where the previous one stopped.
-
-    In a private job, every step uses all rows, as an epoch does. Needs protocol version 4.
-    """
-    batch_rows: int | None = Field(ge=1, le=1_000_000)
-    """Batch size. Values below 5 are raised to 5, except with `load_data`.
-
-    For full-batch training, write `null` in JSON, or omit it in TOML.
-    """
-    optimiser: Literal["sgd", "adam"]
-    """`adam` is AdamW, so a job file may also spell it `adamw`; the recipe on the ledger says `adam`."""
-    learning_rate: float = Field(gt=0, le=100)
-    """The learning rate before decay."""
-    learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
-    """Round r = 1, 2, ... uses `learning_rate * learning_rate_decay ** r`.
-
-    After `lepton job continue`, r continues from the round of the starting model.
-    """
-    momentum: float = Field(default=0.0, ge=0, lt=1)
-    """SGD momentum. The velocity is reset every round."""
-    weight_decay: float = Field(default=0.0, ge=0, le=100)
-    """Applies to weights but not biases: an L2 penalty with `sgd`, decoupled (AdamW) with `adam`."""
-    positive_weight: float = Field(default=1.0, gt=0, le=10_000)
-    """Loss weight of positive rows relative to negative ones. Only for 0/1 labels."""
-    class_weights: dict[Text, Annotated[float, Field(gt=0, le=10_000)]] = {}
-    """Loss weight of each class, such as `{"rare": 5}`. Unlisted classes have weight 1."""
-    proximal_mu: float = Field(default=0.0, ge=0, le=1000)
-    """FedProx (Li et al., 2020): adds `proximal_mu * (parameters - base model)` to the gradient."""
-
-    added = ("class_weights", "proximal_mu", "epochs", "steps_per_round")
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.momentum and self.optimiser != "sgd":
-            raise ValueError("momentum: requires optimiser = 'sgd'")
-        if self.epochs is None and self.steps_per_round is None:
-            raise ValueError("epochs: required, unless steps_per_round is set")
-        if self.epochs is not None and self.steps_per_round is not None:
-            raise ValueError("steps_per_round: replaces epochs; remove one of them")
-        return self
-
-
+CLASSES_MIN: Final = 2
+WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
+"""The advice for a program whose examples or outputs do not fit the job's label."""
+SURVIVAL_NOT_PRIVATE: Final = (
+    "a survival job cannot be differentially private, because the Cox loss compares rows with each other, so clipping "
+    "per-row gradients does not bound one row's influence"
+)
 _NO_TRAINING: Final = Training.model_validate(UNUSED_TRAINING)
-
-
-class PrivacySettings(StrictModel):
-    """The differential privacy guarantee for each row or person, over the whole job."""
-
-    added = ("unit",)
-    epsilon: float = Field(gt=0, le=1000)
-    """The ε of differential privacy for each row or person, over all rounds of the job.
-
-    Needs a `range` for every numeric column, and excludes `patience`, `held_out.latest`, open columns and a survival
-    label.
-    """
-    delta: float = Field(default=DEFAULT_DELTA, gt=0, lt=1)
-    """The δ of that guarantee."""
-    max_grad_norm: float = Field(default=1.0, ge=1e-6, le=1e6)
-    """Each example's gradient, or with `unit` each person's mean gradient, is clipped to this L2 norm."""
-    unit: Text | None = None
-    """The column that identifies a person, such as `patient_id`. ε then covers all of a person's rows at a member.
-
-    A program with `load_data` sets `"group_ids"`, and defines that function. By default, ε covers one row. Needs
-    protocol version 3.
-    """
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if not self.cost:
-            raise ValueError(f"epsilon: {self.epsilon:g} is too small to account for; use a larger epsilon or delta")
-        return self
-
-    @property
-    def cost(self) -> int:
-        """What the job charges to each participant's privacy budget: μ² in millionths."""
-        return cost_of(self.epsilon, self.delta)
-
-
-class Privacy(PrivacySettings):
-    """A job file's privacy settings, as the recipe has them."""
-
-    rounds: int = Field(ge=1, le=100_000)
-    """The job's number of rounds, over which the guarantee is spread."""
-
-
-class Latest(StrictModel):
-    """A temporal split that holds out the most recent rows."""
-
-    latest: Text
-    """The date, time or numeric column that orders the rows."""
-
-
-class Metric(StrictModel):
-    """The metric that selects the best model, and the only one that members publish."""
-
-    name: Annotated[str, StringConstraints(pattern=METRIC_NAME)]
-    """`loss`, a built-in metric of the label, or a name that the program's `evaluate` returns."""
-    direction: Literal["maximize", "minimize"]
-    """Whether higher or lower values are better. The wrong direction for `loss` or a built-in metric is an error."""
-    range: tuple[Number, Number] | None = None
-    """With a range, the metric is published in 50 equal steps, and a score outside it as the nearest end.
-
-    Without one, it is published in steps of 2%. Whatever the range, a member on 0.4.0 or later publishes nothing finer
-    than the default grid: steps of 0.02 for a metric from 0 to 1, and otherwise of 2% of its value.
-    """
-
-    @model_validator(mode="after")
-    def _check(self) -> Self:
-        if self.range is not None and self.range[0] >= self.range[1]:
-            raise ValueError("range: the minimum must come first and be less than the maximum")
-        return self
 
 
 class Recipe(StrictModel):
@@ -365,7 +130,16 @@ class Recipe(StrictModel):
 
     @model_validator(mode="after")
     def _check(self) -> Self:
-        check_recipe(self)
+        """Raise `ValueError` for the first rule between fields that the recipe breaks."""
+        _check_family(self)
+        _check_tree_weights(self)
+        _check_columns(self)
+        _check_constraints(self)
+        _check_open(self)
+        _check_survival(self)
+        _check_metric(self)
+        _check_privacy(self)
+        _check_unit(self)
         return self
 
     @property
@@ -408,9 +182,11 @@ class Recipe(StrictModel):
     @property
     def selected_metric(self) -> str | None:
         """The name of the selection metric, or None if it is AUC or R² by default."""
-        if self.metric is None and isinstance(self.label, Survival):
+        if self.metric is not None:
+            return self.metric.name
+        if isinstance(self.label, Survival):
             return C_INDEX
-        return self.metric.name if self.metric is not None else LOSS if self.label is None else None
+        return LOSS if self.label is None else None
 
     @property
     def is_version_1(self) -> bool:
@@ -481,3 +257,145 @@ class Recipe(StrictModel):
 def canonical_json(value: Any) -> bytes:
     """Encode as canonical JSON: sorted keys, no whitespace, ASCII only, and floats formatted by `repr`."""
     return json.dumps(value, sort_keys=True, separators=(",", ":"), allow_nan=False).encode("ascii")
+
+
+def _check_family(recipe: Recipe) -> None:
+    family = recipe.family
+    if given := sorted(family.inapplicable.keys() & recipe.model_fields_set):
+        raise ValueError(f"{given[0]}: {family.inapplicable[given[0]]}")
+    if recipe.privacy is not None:
+        family.require(Feature.PRIVACY, ValueError, where="privacy")
+    if isinstance(recipe.label, Survival):
+        family.require(Feature.SURVIVAL, ValueError, where="label")
+    if names := ", ".join(column.name for column in recipe.numeric if column.transform != "none"):
+        family.require(Feature.TRANSFORM, ValueError, where="transform", columns=names)
+    if recipe.metric is not None and recipe.metric.name != LOSS:
+        family.require(Feature.METRIC, ValueError, where="metric", metric=recipe.metric.name)
+
+
+def _check_tree_weights(recipe: Recipe) -> None:
+    if not isinstance(recipe.model, Trees):
+        return
+    if unknown := sorted(set(recipe.model.class_weights) - set(recipe.classes)):
+        advice = "; for a 0/1 label, use scale_pos_weight" if isinstance(recipe.label, str) else ""
+        raise ValueError(f"model: class_weights lists {unknown[0]}, which is not a class of the label{advice}")
+    if not isinstance(recipe.label, str) and recipe.model.scale_pos_weight != 1:
+        advice = "for classes, use class_weights" if recipe.classes else "to weight rows, set `weight` in [recipe]"
+        raise ValueError(f"model: scale_pos_weight requires a 0/1 label; {advice}")
+
+
+def _check_constraints(recipe: Recipe) -> None:
+    if not isinstance(recipe.model, Trees):
+        return
+    columns = {column.name: column for column in recipe.columns}
+    for name, direction in recipe.model.monotone_constraints.items():
+        if name not in columns:
+            closest = get_close_matches(name, columns, n=1)
+            advice = f"did you mean {closest[0]}?" if closest else "remove it, or add it to `columns`"
+            raise ValueError(f"model: monotone_constraints lists {name}, which is not an input column; {advice}")
+        if direction and not isinstance(columns[name], Numeric | Boolean):
+            cause = "categories have no order" if columns[name].kind == "categorical" else "a date's parts are cyclic"
+            raise ValueError(
+                f"model: monotone_constraints cannot apply to {name}, because {cause}; remove the constraint, or "
+                "convert the column to numbers"
+            )
+        if direction and len(recipe.classes) > CLASSES_MIN:
+            raise ValueError(
+                f"model: monotone_constraints needs a numeric label or two classes, but {recipe.label_name} has "
+                f"{len(recipe.classes)}, whose probabilities cannot all move in one direction; remove the constraints, "
+                "or predict one class against the rest"
+            )
+
+
+def _check_columns(recipe: Recipe) -> None:
+    if not recipe.columns and not recipe.family.runs_program:
+        raise ValueError("columns: at least one is required, unless the model is a program with load_data")
+    if recipe.columns and recipe.label is None:
+        raise ValueError("label: required, unless the model is a program with load_data")
+    names = [column.name for column in recipe.columns]
+    repeated = sorted({name for name in names if names.count(name) > 1})
+    if repeated:
+        raise ValueError(f"columns: {', '.join(repeated)} declared more than once")
+    if recipe.label_name in names:
+        raise ValueError(f"columns: the label {recipe.label_name} cannot also be an input")
+    if recipe.weight in (*names, recipe.label_name):
+        raise ValueError(f"weight: {recipe.weight} cannot also be an input or the label")
+    if unknown := sorted(set(recipe.training.class_weights) - set(recipe.classes)):
+        raise ValueError(f"training: class_weights lists {unknown[0]}, which is not a class of the label")
+    if recipe.classes and len(recipe.classes) < CLASSES_MIN:
+        raise ValueError(f"label: needs at least {CLASSES_MIN} classes; for a 0/1 label, give only the column name")
+    if recipe.standardize_targets and not isinstance(recipe.label, Numeric):
+        raise ValueError("standardize_targets: requires a numeric label")
+    if not isinstance(recipe.label, str) and recipe.training.positive_weight != 1:
+        raise ValueError("training: positive_weight requires a 0/1 label")
+
+
+def _check_open(recipe: Recipe) -> None:
+    if isinstance(recipe.label, Categorical) and recipe.label.open:
+        raise ValueError("label: cannot be open; list all classes in `categories`")
+    names = ", ".join(column.name for column in recipe.columns if isinstance(column, Categorical) and column.open)
+    if names and recipe.privacy is not None:
+        advice = f"list all categories and remove `open = true` from {names}"
+        raise ValueError(f"privacy: a private job cannot share the names of categories; {advice}")
+
+
+def _check_survival(recipe: Recipe) -> None:
+    if not isinstance(recipe.label, Survival):
+        return
+    if recipe.privacy is not None:
+        raise ValueError(f"privacy: {SURVIVAL_NOT_PRIVATE}")
+    if recipe.uses_load_data:
+        raise ValueError(f"label: a survival label needs `columns`; with load_data, {WITHOUT_LABEL}")
+    if recipe.label.event in (recipe.label.name, recipe.weight, *(column.name for column in recipe.columns)):
+        raise ValueError(f"label: the event {recipe.label.event} cannot also be the time, the weight or an input")
+
+
+def _check_metric(recipe: Recipe) -> None:
+    if recipe.metric is None:
+        return
+    if not recipe.held_out:
+        raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
+    regression = ("r_squared", "mean_error")
+    known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == recipe.is_classification)]
+    known = [LOSS, C_INDEX] if isinstance(recipe.label, Survival) else known
+    if not recipe.family.runs_program and recipe.metric.name not in known:
+        raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
+
+
+def _check_privacy(recipe: Recipe) -> None:
+    if recipe.privacy is None:
+        return
+    if unbounded := [column.name for column in recipe.numeric if column.range is None]:
+        raise ValueError(
+            "privacy: a private job computes no statistics, so every numeric column needs a `range` from public "
+            f"knowledge; add one to {', '.join(unbounded)}"
+        )
+    if not isinstance(recipe.held_out, bool | str):
+        raise ValueError(
+            "privacy: with held_out.latest, one row could change which others are trained on; "
+            "set held_out to true, false or a column name"
+        )
+
+
+def _check_unit(recipe: Recipe) -> None:
+    if (unit := recipe.privacy_unit) is None:
+        return
+    if recipe.uses_load_data and unit != GROUP_IDS:
+        raise ValueError(
+            f"privacy: unit cannot name the column {unit}, because the program's load_data decides what an example "
+            f'is; declare `columns` instead, or define group_ids(data, config) and set unit = "{GROUP_IDS}"'
+        )
+    if not recipe.uses_load_data and unit == GROUP_IDS:
+        raise ValueError(
+            f'privacy: unit = "{GROUP_IDS}" means the function of a program with load_data; name the id column '
+            f"instead, and rename it if it is called {GROUP_IDS}"
+        )
+    if unit == GROUP_IDS and recipe.is_version_1:
+        raise ValueError(f"privacy: a program with start version 1 has no {GROUP_IDS}; propose it as a new job")
+    if recipe.unit_column is not None and unit in (recipe.label_name, recipe.weight, *(c.name for c in recipe.columns)):
+        raise ValueError(f"privacy: the unit {unit} cannot also be an input, the label or the weight")
+    if isinstance(recipe.held_out, str) and recipe.held_out != recipe.unit_column:
+        raise ValueError(
+            f"held_out: a split by {recipe.held_out} could divide a person's rows; set held_out = true, which splits "
+            f"by the privacy unit {unit}"
+        )

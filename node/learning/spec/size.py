@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from node.learning.spec.recipe import PARAMETERS_MAX
+from node.learning.spec.settings import PARAMETERS_MAX
 from node.ledger.contracts.training.types import LARGE_MODELS_SINCE
 from node.ledger.protocol import LATEST
 from node.ml.ports import LearnerError

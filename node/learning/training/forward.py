@@ -12,8 +12,8 @@ from torch import nn
 from node.learning.data.collation import map_tensors, tensors_in
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import program_function, wrap_program_errors
-from node.learning.spec.recipe import Program, Recipe
-from node.learning.spec.recipe_checks import WITHOUT_LABEL
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import WITHOUT_LABEL, Recipe
 
 _needs_cast: Final[WeakSet[nn.Module]] = WeakSet()
 """Models that failed on inputs of another floating-point type than their parameters."""

@@ -7,8 +7,9 @@ from pydantic import ValidationError
 
 from node.base.errors import describe_errors
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import Scaling
 from node.learning.training.initialization import initial_parameters
 from node.ml.ports import LearnerError

@@ -7,8 +7,8 @@ import hashlib
 
 import numpy as np
 
+from node.learning.spec.models import Logistic
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Logistic
 
 _BLOCK = 2**18
 _TAG = b"lepton initial parameters 1\0"

@@ -38,8 +38,9 @@ from node.learning.program.modes import set_mode, training_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import adjusted_for_pooling
 from node.learning.training.embedding import PiecewiseLinear

@@ -25,7 +25,8 @@ from node.learning.data.batches import Batch, Batches
 from node.learning.program.loader import averaged_tensors, program_function
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.columns import Survival
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import loss_function
 from node.ml.ports import LearnerError
 

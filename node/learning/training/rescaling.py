@@ -8,8 +8,8 @@ import torch
 from node.learning.data.features import features_of
 from node.learning.data.rows import Rows
 from node.learning.spec.columns import Numeric
+from node.learning.spec.models import Perceptron
 from node.learning.spec.preprocessing import Preprocessing, Standardization
-from node.learning.spec.recipe import Perceptron
 from node.learning.spec.statistics import SPREAD_MIN
 from node.learning.training.model import Network, dump, load
 

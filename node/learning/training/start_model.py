@@ -10,7 +10,9 @@ from node.learning.program.instance import build_reproducibly
 from node.learning.program.loader import format_names, frozen_digests, instance_variances, shared_tensors
 from node.learning.program.start_recipe import with_start
 from node.learning.spec.modelfile import write_start
-from node.learning.spec.recipe import PLAIN_PYTORCH_VERSION, Program, Recipe, StartVersion
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.size import require_size
 from node.learning.training.model import check_private_program
 from node.ml.ports import LearnerError

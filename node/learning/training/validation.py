@@ -21,8 +21,9 @@ from node.learning.program.loader import config_of, format_names, program_functi
 from node.learning.program.modes import set_mode
 from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Survival
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.training.forward import scores_of
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from

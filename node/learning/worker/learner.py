@@ -17,13 +17,9 @@ from node.learning.program.catalog import is_builtin
 from node.learning.spec import approval
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import (
-    DEVICE_VARIABLE,
-    PLAIN_PYTORCH_VERSION,
-    THREADS_VARIABLE,
-    Program,
-    StartVersion,
-)
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.worker import messages, output_checks
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch
 from node.learning.worker.local import LocalWorker

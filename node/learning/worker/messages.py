@@ -15,7 +15,8 @@ from node.base.text import unsafe_character
 from node.learning.evaluation.reports import NOTES_MAX, JobSplit, Search
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX
-from node.learning.spec.recipe import COLUMNS_MAX, PARAMETERS_MAX, StartVersion
+from node.learning.spec.recipe import COLUMNS_MAX
+from node.learning.spec.settings import PARAMETERS_MAX, StartVersion
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.spec.trees import WORDS_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation

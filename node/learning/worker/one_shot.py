@@ -25,7 +25,7 @@ from node.learning.evaluation.reports import (
 )
 from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import StartVersion
+from node.learning.spec.settings import StartVersion
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import (
     ExportReply,

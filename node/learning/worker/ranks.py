@@ -22,8 +22,9 @@ import psutil
 import torch
 
 from node.learning.program.devices import requested_device
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.spec.recipe import Program, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
 from node.learning.worker.messages import LoadRequest, Request, ranks_failure
 from node.ml.ports import LearnerError

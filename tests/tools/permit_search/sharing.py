@@ -13,7 +13,7 @@ from node.engine.transfer.requests import (
     KeyRequest,
     RecordRequest,
 )
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts import access, agreements, privacy, replicas, rules, sharing, tasks
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.agreements import Operation

@@ -13,7 +13,7 @@ from node.base.types import Digest
 from node.cli.main import lepton
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import Outcome, Results
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts.tasks import RangeId
 from node.operator import topics
 from node.programs.source import run_source

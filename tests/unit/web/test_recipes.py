@@ -3,7 +3,7 @@
 import pytest
 
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import UNUSED_TRAINING
+from node.learning.spec.settings import UNUSED_TRAINING
 from node.web.i18n import Translations
 from node.web.recipes import summarize, without_source
 

@@ -31,7 +31,7 @@ from node.base.ports import Writes
 from node.base.types import Instant
 from node.core.permits import Kind, Name, Stop
 from node.edge.storage import FileSealer
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobTerms, LeftOut, Start

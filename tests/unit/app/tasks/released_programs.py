@@ -1,7 +1,7 @@
 """The digests of the built-in programs in release 88e1904. Release ca06ee8 had none."""
 
 from node.base.work import WorkProgram
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 
 RELEASED_TASKS = {
     "search": "f8140ab19b24fbe76d836a3e2e72fc9efeed77680bb1385fda944d26b780a84c",

@@ -13,7 +13,7 @@ from node.base.types import Digest, OrgId
 from node.base.work import WorkProgram
 from node.learning.program import catalog as training
 from node.learning.program.catalog import TRAINING_PROGRAMS
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.resources import Amount

@@ -13,7 +13,8 @@ from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.policy import program_rule
 from node.app.tasks.taskfile import TaskFile, TaskFileError, prepare
 from node.learning.evaluation.predict import predict
-from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE, Program
+from node.learning.spec.models import Program
+from node.learning.spec.recipe import FILES_VARIABLE, SECRET_SEEDS_VARIABLE
 from node.ledger.contracts.tasks import Source
 from node.ledger.memory import MemoryState
 from node.ml.metrics import Evaluation

@@ -9,7 +9,7 @@ from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
 from node.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
-from node.learning.spec.recipe import Program
+from node.learning.spec.models import Program
 
 PROGRAM = "def run(item, data, config):\n    return item\n"
 

@@ -17,17 +17,10 @@ from node.learning.spec import columns
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
+from node.learning.spec.models import Perceptron, Program
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import (
-    Metric,
-    Perceptron,
-    Privacy,
-    Program,
-    Recipe,
-    Start,
-    Training,
-    canonical_json,
-)
+from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.settings import Metric, Privacy, Start, Training
 from node.learning.spec.statistics import combine, write_blob
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from node.ml.ports import LearnerError, PreparedModel, Statistics

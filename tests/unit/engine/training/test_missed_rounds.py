@@ -8,7 +8,7 @@ import pytest
 from node.engine.training.heartbeat import STEP_MS_MAX
 from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.training.trainer import ATTEMPTS_MAX
-from node.learning.spec.recipe import UNUSED_TRAINING
+from node.learning.spec.settings import UNUSED_TRAINING
 from node.ledger.contracts.training import Aggregation, JobState
 from tests.tools.training import TrainingWorld
 

@@ -15,7 +15,8 @@ from node.learning.evaluation.predict import judge, predict
 from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.job import JobSpec
-from node.learning.spec.recipe import FILES_VARIABLE, Start
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.spec.settings import Start
 from node.ml.ports import LearnerError
 
 HEADER = """

@@ -22,7 +22,8 @@ from node.learning.program.instance import restart_program
 from node.learning.program.loader import unload_program, variables_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
-from node.learning.spec.recipe import FILES_VARIABLE, Start
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.spec.settings import Start
 from node.learning.training.local import train_rounds
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError

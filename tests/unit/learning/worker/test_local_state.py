@@ -7,7 +7,7 @@ import numpy as np
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_model
 from node.learning.spec.preprocessing import prepare, write_preprocessing
-from node.learning.spec.recipe import UNUSED_TRAINING, Start
+from node.learning.spec.settings import UNUSED_TRAINING, Start
 from node.learning.spec.statistics import Scaling
 from node.learning.worker.local_state import local_beside, missed_rounds, prune_local, read_local, write_local
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from node.learning.spec.recipe import PARAMETERS_MAX
+from node.learning.spec.settings import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.worker.messages import (
     ErrorReply,
