@@ -43,7 +43,7 @@ async def approved_data_of(
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
     from node.app.folder import approved_data, selections
-    from node.app.folder.permits.approvals import read_selection
+    from node.app.folder.permits.stored_approvals import read_selection
     from node.edge.vault.exclusions import retired_by
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))

@@ -25,8 +25,8 @@ from node.app.folder.lost_exclusions import (
     ids_digest,
     lost_exclusions,
 )
-from node.app.folder.permits.stops import withdraw
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError

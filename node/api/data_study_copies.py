@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from node.api.data_filtering import find_excluded, stored_content, stored_table, without_excluded
-from node.app.folder.permits.approvals import read_selection
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import StudyRecords

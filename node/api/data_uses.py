@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.app.daemon.queries.grants import read_grants
-from node.app.folder.permits.approvals import read_selection
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal

@@ -299,7 +299,7 @@ class Jobs:
         `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
-        from node.app.folder.audit_facts import call_ref
+        from node.app.folder.audit_trail import call_ref
         from node.app.jobs.continuation import continued, continued_options, participants_after
 
         previous = await self.get(job)

@@ -21,8 +21,8 @@ from node.app.daemon.consent.pending import PendingState
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of, state_of
 from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.stops import withdraw
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.permits.taking_back import withdrawal_for
 from node.app.folder.permits.unconfirmed import confirmation
 from node.app.folder.settings import Folder

@@ -157,7 +157,7 @@ class Session:
         from node.app.daemon.decisions.calls import drop_taken_back
         from node.app.folder.audit_facts import Facts
         from node.app.folder.first_approvals import FirstApprovals
-        from node.app.folder.permits.stops import withdraw
+        from node.app.folder.permits.stored_stops import withdraw
         from node.app.folder.stored_ledger import stored_ledger
         from node.ledger.memory import MemoryState
 

@@ -15,11 +15,12 @@ from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.exclusions import zeroed_hints
-from node.app.folder.permits.approvals import approval_in, keep_approval, read_selection
+from node.app.folder.permits.approvals import approval_in
 from node.app.folder.permits.reapprovals import why_other_data
 from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.permits.stops import own_proposal
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.selections import SelectedDataSet

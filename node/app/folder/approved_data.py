@@ -27,12 +27,12 @@ from node.app.folder.permits.approvals import (
     last_permit,
     name_of,
     options_of,
-    read_selection,
     terms_of,
 )
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.reapprovals import is_unconfirmed
 from node.app.folder.permits.shown import ADOPTED, Shown
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
 from node.app.folder.settings import Folder

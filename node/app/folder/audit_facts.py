@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
-from node.app.folder.permits.approvals import read_selection
+from node.app.folder.audit_trail import call_ref
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.crypto import digest
@@ -238,11 +239,6 @@ class Facts:
 
     def _own_approval(self, job: JobView | None) -> training.Approval | None:
         return next((approval for approval in (job.approvals if job else ()) if approval.org == self.org), None)
-
-
-def call_ref(contract: str, method: str, payload: bytes) -> str:
-    """The field `ref` of a transaction's entry."""
-    return digest("lepton/audit", f"{contract}.{method}".encode(), payload).hex()[:32]
 
 
 def resumption_id(study: object, version: object) -> str:

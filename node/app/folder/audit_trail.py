@@ -21,6 +21,7 @@ from types import EllipsisType
 from typing import Final
 
 from node.app.folder.settings import Folder
+from node.base.crypto import digest
 from node.base.errors import ExplainedError
 from node.edge.storage import PRIVATE_MODE, make_private_folder
 from node.edge.storage.files import sync_folder
@@ -135,6 +136,11 @@ class AuditTrail:
 def link(line: bytes) -> str:
     """The digest by which the next line refers to this one, which includes its line feed."""
     return hashlib.sha256(line).hexdigest()
+
+
+def call_ref(contract: str, method: str, payload: bytes) -> str:
+    """The field `ref` of a transaction's entry."""
+    return digest("lepton/audit", f"{contract}.{method}".encode(), payload).hex()[:32]
 
 
 def day_of(time_ms: int) -> str:

@@ -3,8 +3,9 @@
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
-from node.app.folder.permits.approvals import find_options, keep_approval
+from node.app.folder.permits.approvals import find_options
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_approvals import keep_approval
 from node.app.folder.selections import Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, open_choices, seal_choices

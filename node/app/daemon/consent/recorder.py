@@ -13,8 +13,9 @@ from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.folder.permits.consents import may_consent, permits_of
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.stops import remaining_studies, requested_budget, stops_of, withdraw
+from node.app.folder.permits.stops import remaining_studies, requested_budget, stops_of
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, withdrawal_of
 from node.base.ports import Clock

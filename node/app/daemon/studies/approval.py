@@ -33,8 +33,9 @@ from node.app.daemon.studies.versions import (
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.approvals import family_of, last_permit, read_selection
+from node.app.folder.permits.approvals import family_of, last_permit
 from node.app.folder.permits.reapprovals import why_other_data
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from node.analytics.errors import AnalyticsError
 from node.app.daemon.studies.table_uses import Table
 from node.app.folder.data_import import without_fingerprint
-from node.app.folder.permits.approvals import read_selection
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import data_name
 from node.app.folder.study_records import StudyRecords
 from node.base.ports import StateReader

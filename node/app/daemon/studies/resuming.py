@@ -16,7 +16,7 @@ from node.app.daemon.studies.versions import EXPOSURE
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import is_rewritten, sha256_of
-from node.app.folder.permits.approvals import read_selection
+from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff

@@ -8,18 +8,15 @@ from typing import Final
 
 from node.analytics.errors import AnalyticsError
 from node.app.folder.commitments import FileCommitment
-from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_slots import files_slot, pin_slot
-from node.app.folder.permits.store import journal_of
-from node.app.folder.selections import SelectedDataSet, Selection, data_sets_of, fingerprint_of
-from node.app.folder.settings import Folder
+from node.app.folder.selections import SelectedDataSet, data_sets_of
 from node.app.folder.study_choices import as_options, open_choices
 from node.base import read_hints
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal, Kind, Name, Output, Permit, Stop, Use, gate
+from node.core.permits import Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
@@ -27,7 +24,6 @@ from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ledger.contracts.training.options import named_terms
 from node.ledger.state import Readable
-from node.ml.ports import LearnerError
 
 OTHER_TERMS: Final = (
     "The ledger's terms differ from those that this member approved, so a quorum may have forged the ledger's state. "
@@ -164,30 +160,6 @@ def with_options(permit: Permit, options: ApprovalOptions) -> Permit:
     return replace(permit, data=data_sets_of(options.selection), options=encode(options))
 
 
-def keep_approval(
-    folder: Folder, org: OrgId, shown: JobView | StudyView, selection: Selection, choices: bytes = b""
-) -> None:
-    """Write the permit of an approval that has all its approvers.
-
-    Blocking. Raises `LearnerError`, `OperatorRefusal` or `OSError`.
-    """
-    own = approval_in(shown, org)
-    fingerprint = fingerprint_of(selection) if own is None else own.data
-    options = ApprovalOptions(selection, fingerprint, choices, is_settled=own is not None)
-
-    def decide(journal: Journal) -> list[Permit]:
-        if has_other_terms(journal, shown):
-            raise LearnerError(OTHER_TERMS)
-        permit = approval_permit(journal, org, shown, options)
-        # The approval itself publishes a row count, and perhaps levels.
-        if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
-            raise LearnerError(f"nothing was approved: {refusal.value}; see: lepton permit list")
-        require_not_stopped(journal, permit, later_stops())
-        return [permit]
-
-    journal_of(folder).update(decide)
-
-
 def last_permit(journal: Journal, id_: Digest) -> Permit | None:
     """The permit of a job or study, even if it has ended."""
     return journal.last(Name.of(Kind.STUDY, id_)) or journal.last(Name.of(Kind.JOB, id_))
@@ -221,28 +193,12 @@ def find_options(journal: Journal, id_: Digest, fingerprint: Digest | None = Non
     return next((each for each in attempts(journal, id_) if fingerprint in (None, each.fingerprint)), None)
 
 
-def read_selection(folder: Folder, id_: Digest, fingerprint: Digest | None = None) -> Selection | None:
-    """The data of `find_options`, even if its permit has ended. Raises `OSError`."""
-    options = find_options(journal_of(folder).read(), id_, fingerprint)
-    return None if options is None else options.selection
-
-
 def approved_files(journal: Journal) -> Iterator[FileCommitment]:
     """Every file and folder that was ever approved."""
     for permit in journal.permits(Kind.JOB, Kind.STUDY, stopped=True):
         for entry in journal.history(permit.name):
             if isinstance(entry, Permit) and isinstance(selection := options_of(entry).selection, FileCommitment):
                 yield selection
-
-
-def end_work(folder: Folder, *, keeps_results: bool = False) -> None:
-    """Stop all permits for work at a refounding, because they don't name their chain. Raises `OSError`."""
-
-    def decide(journal: Journal) -> list[Stop]:
-        permits = journal.permits(Kind.JOB, Kind.STUDY, Kind.QUERY, Kind.PROPOSAL, Kind.TASK)
-        return [Stop(permit.name, REFOUNDED, keeps_results=keeps_results) for permit in permits]
-
-    journal_of(folder).update(decide)
 
 
 def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str, str]]:

@@ -5,8 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
-from node.app.folder.audit_facts import call_ref
-from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.audit_trail import AuditTrail, call_ref
 from node.app.folder.permits.shown import RuleOptions, id_in
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode

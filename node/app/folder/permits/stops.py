@@ -4,27 +4,15 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from node.app.folder.permits.shown import ADOPTED, Shown, budget_permit
-from node.app.folder.permits.store import journal_of
-from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
+from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop, gate
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, privacy, studies, training
 from node.ledger.contracts.contract import view
-from node.ledger.state import Readable
 
 _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
-
-
-def withdraw(folder: Folder, org: OrgId, state: Readable, withdrawal: Withdrawal, *, repeats: bool = True) -> None:
-    """Put a withdrawal into force, and queue it for the ledger. It needs no daemon. Raises `OSError`."""
-    try:
-        journal_of(folder).update(lambda journal: stops_of(Shown(org, state, journal), withdrawal, repeats=repeats))
-    finally:
-        # If the journal is damaged, its replacement takes the stop from the ledger.
-        WithdrawalFiles(folder).add(withdrawal)
 
 
 def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> list[Stop | Permit]:

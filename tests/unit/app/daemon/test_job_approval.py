@@ -14,7 +14,7 @@ import pytest
 from node.app.daemon.job_approval import Approvals
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
-from node.app.folder.permits.approvals import keep_approval, read_selection
+from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder

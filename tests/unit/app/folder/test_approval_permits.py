@@ -10,9 +10,7 @@ from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import commit_file
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
-    end_work,
     find_options,
-    keep_approval,
     name_of,
     option_rows,
     released_terms_of,
@@ -22,6 +20,7 @@ from node.app.folder.permits.reapprovals import completed_studies, settled_attem
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
+from node.app.folder.permits.stored_approvals import end_work, keep_approval
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, choices_name, seal_choices

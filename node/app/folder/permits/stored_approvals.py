@@ -1,0 +1,60 @@
+"""Writes, reads and ends the approvals in a folder's journal. `approvals` defines their permits, and does no I/O."""
+
+from node.app.folder.permits.approvals import (
+    OTHER_TERMS,
+    REFOUNDED,
+    ApprovalOptions,
+    approval_in,
+    approval_permit,
+    find_options,
+    has_other_terms,
+)
+from node.app.folder.permits.in_progress import later_stops, require_not_stopped
+from node.app.folder.permits.store import journal_of
+from node.app.folder.selections import Selection, fingerprint_of
+from node.app.folder.settings import Folder
+from node.base.types import Digest, OrgId
+from node.core.permits import Journal, Kind, Output, Permit, Stop, Use, gate
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import JobView
+from node.ml.ports import LearnerError
+
+
+def keep_approval(
+    folder: Folder, org: OrgId, shown: JobView | StudyView, selection: Selection, choices: bytes = b""
+) -> None:
+    """Write the permit of an approval that has all its approvers.
+
+    Blocking. Raises `LearnerError`, `OperatorRefusal` or `OSError`.
+    """
+    own = approval_in(shown, org)
+    fingerprint = fingerprint_of(selection) if own is None else own.data
+    options = ApprovalOptions(selection, fingerprint, choices, is_settled=own is not None)
+
+    def decide(journal: Journal) -> list[Permit]:
+        if has_other_terms(journal, shown):
+            raise LearnerError(OTHER_TERMS)
+        permit = approval_permit(journal, org, shown, options)
+        # The approval itself publishes a row count, and perhaps levels.
+        if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
+            raise LearnerError(f"nothing was approved: {refusal.value}; see: lepton permit list")
+        require_not_stopped(journal, permit, later_stops())
+        return [permit]
+
+    journal_of(folder).update(decide)
+
+
+def read_selection(folder: Folder, id_: Digest, fingerprint: Digest | None = None) -> Selection | None:
+    """The data of `find_options`, even if its permit has ended. Raises `OSError`."""
+    options = find_options(journal_of(folder).read(), id_, fingerprint)
+    return None if options is None else options.selection
+
+
+def end_work(folder: Folder, *, keeps_results: bool = False) -> None:
+    """Stop all permits for work at a refounding, because they don't name their chain. Raises `OSError`."""
+
+    def decide(journal: Journal) -> list[Stop]:
+        permits = journal.permits(Kind.JOB, Kind.STUDY, Kind.QUERY, Kind.PROPOSAL, Kind.TASK)
+        return [Stop(permit.name, REFOUNDED, keeps_results=keeps_results) for permit in permits]
+
+    journal_of(folder).update(decide)
