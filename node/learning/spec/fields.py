@@ -30,6 +30,7 @@ def _require_printable(text: str, info: ValidationInfo) -> str:
 
 
 Text = Annotated[str, StringConstraints(min_length=1, max_length=128), AfterValidator(_require_printable)]
+Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 Shapes = tuple[tuple[str, tuple[int, ...]], ...]
 """Tensors as (name, shape) pairs."""
 Number = Annotated[float, Field(ge=-VALUE_MAX, le=VALUE_MAX, allow_inf_nan=False)]

@@ -12,7 +12,7 @@ from pydantic import (
 )
 
 from node.learning.spec.families import Family, family_of_kind
-from node.learning.spec.fields import Number, Shapes, StrictModel, Text
+from node.learning.spec.fields import Number, Sha256, Shapes, StrictModel, Text
 from node.learning.spec.trees import Trees
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
@@ -21,9 +21,9 @@ SOURCE_CHARACTERS_MAX: Final = 24 * 1024
 """Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
 EXTRA_FILES_MAX: Final = 64
 SHARED_FILE_BYTES_MAX: Final = 64 << 30
+
 Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
 FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
-Sha256 = Annotated[str, StringConstraints(pattern="^[0-9a-f]{64}$")]
 
 
 class Logistic(StrictModel):

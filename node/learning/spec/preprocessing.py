@@ -14,8 +14,8 @@ from pydantic import Field, ValidationError, model_validator
 
 from node.base.errors import describe_errors
 from node.learning.spec.columns import PART_SIZES, Categorical, Column, Date, Numeric
-from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Shapes, StrictModel
-from node.learning.spec.models import Program, Sha256
+from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Sha256, Shapes, StrictModel
+from node.learning.spec.models import Program
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import PARAMETERS_MAX

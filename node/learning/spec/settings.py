@@ -8,8 +8,7 @@ from pydantic import (
     model_validator,
 )
 
-from node.learning.spec.fields import Number, StrictModel, Text
-from node.learning.spec.models import Sha256
+from node.learning.spec.fields import Number, Sha256, StrictModel, Text
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 from node.ml.selection import METRIC_NAME
 

@@ -12,7 +12,8 @@ from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
-from node.learning.spec import columns, recipe, trees
+from node.learning.spec import columns, models, recipe, trees
+from node.learning.spec import settings as recipe_settings
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown
 from tests.tools.manual.fields import fields_table
@@ -36,23 +37,23 @@ PAGES: Mapping[str, Sections] = {
         "Job file": jobfile.JobFile,
         "`[about]`": AboutTable,
         "`[aggregation]`": protection_tables.AggregationTable,
-        "`[privacy]`": recipe.PrivacySettings,
+        "`[privacy]`": recipe_settings.PrivacySettings,
         "`[recipe]`": recipe.Recipe,
-        "`[recipe.training]`": recipe.Training,
-        "Linear model": recipe.Logistic,
-        "MLP": recipe.Perceptron,
+        "`[recipe.training]`": recipe_settings.Training,
+        "Linear model": models.Logistic,
+        "MLP": models.Perceptron,
         "Trees": trees.Trees,
-        "Program": recipe.Program,
+        "Program": models.Program,
         "Program from a file": program_table.ProgramTable,
         "Numeric column": columns.Numeric,
         "Categorical column": columns.Categorical,
         "Boolean column": columns.Boolean,
         "Date column": columns.Date,
         "Survival label": columns.Survival,
-        "Temporal split": recipe.Latest,
-        "`[recipe.metric]`": recipe.Metric,
-        "`[recipe.start]`": recipe.Start,
-        "`[recipe.privacy]`": recipe.Privacy,
+        "Temporal split": recipe_settings.Latest,
+        "`[recipe.metric]`": recipe_settings.Metric,
+        "`[recipe.start]`": recipe_settings.Start,
+        "`[recipe.privacy]`": recipe_settings.Privacy,
     },
     "study-file.md": {
         "Study file": studyfile.StudyFile,
