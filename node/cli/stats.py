@@ -1,36 +1,30 @@
 """`lepton stats`: federated statistics in a study, or on a local file."""
 
 from collections.abc import Awaitable, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from node.cli.basics import CommandError, Json
 from node.cli.common import Comment, publish
-from node.cli.draft_options import ReadAs
+from node.cli.option_groups import expand_options
 from node.cli.stats_options import (
-    Again,
     Anova,
     By,
-    Cohort,
     Contrast,
-    Data,
-    Derive,
-    DryRun,
     Ipw,
     MetaAnalysis,
-    Missing,
-    Out,
+    Output,
     QueryId,
-    Real,
+    QueryOptions,
     Ref,
     Robust,
-    Spend,
+    Scope,
+    Source,
     Study,
     Weights,
-    Where,
 )
-from node.cli.stats_running import Source, present, run
+from node.cli.stats_running import present, run
 
 if TYPE_CHECKING:
     # For annotations only: they load numpy.
@@ -46,143 +40,81 @@ commands = typer.Typer(
 
 
 @commands.command()
-def count(
-    context: typer.Context,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
-) -> None:
+@expand_options
+def count(context: typer.Context, *, options: QueryOptions) -> None:
     """Count the rows of a cohort.
 
     Example: lepton stats count
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
-    run(context, Source(data, missing, real, derive, read_as), lambda stats: stats.count(**scope), out, json)
+    run(context, options, lambda stats: stats.count(**options.scope.arguments()))
 
 
 @commands.command()
+@expand_options
 def table1(
     context: typer.Context,
     columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
     by: By = None,
     tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Describe a cohort: means, quartiles, percentages and standardized mean differences.
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
-    source = Source(data, missing, real, derive, read_as)
-    run(context, source, lambda stats: stats.table1(columns or (), by=by, tests=tests, **scope), out, json)
+    run(context, options, lambda stats: stats.table1(columns or (), by=by, tests=tests, **options.scope.arguments()))
 
 
 @commands.command()
+@expand_options
 def correlation(
     context: typer.Context,
     columns: Annotated[list[str] | None, typer.Argument(help="Numeric columns. Default: all.")] = None,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Compute Pearson's correlations of the rows that are complete in all the columns. Needs an exact study.
 
     Example: lepton stats correlation age cholesterol weight
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
-    source = Source(data, missing, real, derive, read_as)
-    run(context, source, lambda stats: stats.correlation(columns or (), **scope), out, json)
+    run(context, options, lambda stats: stats.correlation(columns or (), **options.scope.arguments()))
 
 
 @commands.command()
+@expand_options
 def crosstab(
     context: typer.Context,
     row: Annotated[str, typer.Argument(help="The categorical column whose levels are the rows.")],
     column: Annotated[str, typer.Argument(help="The one whose levels are the columns.")],
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Cross-tabulate two columns, with a chi-square or Fisher test.
 
     Example: lepton stats crosstab sex disease
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
-    source = Source(data, missing, real, derive, read_as)
-    run(context, source, lambda stats: stats.crosstab(row, column, **scope), out, json)
+    run(context, options, lambda stats: stats.crosstab(row, column, **options.scope.arguments()))
 
 
 @commands.command()
+@expand_options
 def histogram(
     context: typer.Context,
     column: Annotated[str, typer.Argument(help="A numeric column.")],
     by: By = None,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Count a column's values between the study's cut points.
 
     Example: lepton stats histogram age --by sex --out age.svg
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
-    source = Source(data, missing, real, derive, read_as)
-    run(context, source, lambda stats: stats.histogram(column, by=by, **scope), out, json)
+    run(context, options, lambda stats: stats.histogram(column, by=by, **options.scope.arguments()))
 
 
 @commands.command()
+@expand_options
 def glm(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
@@ -194,25 +126,13 @@ def glm(
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
     ref: Ref = None,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Fit a linear, logistic or Poisson regression.
 
     Example: lepton stats glm "disease ~ age + sex + log(cholesterol)" --family binomial --out fit.html
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.glm(
@@ -225,13 +145,14 @@ def glm(
             anova=anova,
             meta_analysis=meta_analysis,
             ref=_references(ref),
-            **scope,
+            **options.scope.arguments(),
         )
 
-    run(context, Source(data, missing, real, derive, read_as), fit, out, json)
+    run(context, options, fit)
 
 
 @commands.command()
+@expand_options
 def km(
     context: typer.Context,
     time: Annotated[str, typer.Option(help="The column with the time to the event or to censoring.")],
@@ -249,25 +170,13 @@ def km(
     censor_level: Annotated[
         str | None, typer.Option(help="With --competing, the level that means censored, unless it is 0 or says so.")
     ] = None,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Estimate Kaplan-Meier curves and median survival, with a log-rank test.
 
     Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
     try:
         times = [float(time) for text in at or () for time in text.split(",")]
     except ValueError:
@@ -282,13 +191,14 @@ def km(
             at=times,
             competing=competing,
             censor_level=censor_level,
-            **scope,
+            **options.scope.arguments(),
         )
 
-    run(context, Source(data, missing, real, derive, read_as), estimate, out, json)
+    run(context, options, estimate)
 
 
 @commands.command()
+@expand_options
 def cox(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
@@ -304,25 +214,13 @@ def cox(
     meta_analysis: MetaAnalysis = False,
     ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
-    study: Study = "",
-    cohort: Cohort = None,
-    where: Where = None,
-    spend: Spend = None,
-    dry_run: DryRun = False,
-    again: Again = False,
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    options: QueryOptions,
 ) -> None:
     """Fit a Cox proportional hazards model, stratified by site.
 
     Example: lepton stats cox "Surv(days, died) ~ age + arm"
     """
-    scope = _scope(study, cohort, where, spend, dry_run, again)
 
     def fit(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.cox(
@@ -337,24 +235,21 @@ def cox(
             meta_analysis=meta_analysis,
             ph_test=ph_test,
             ref=_references(ref),
-            **scope,
+            **options.scope.arguments(),
         )
 
-    run(context, Source(data, missing, real, derive, read_as), fit, out, json)
+    run(context, options, fit)
 
 
 @commands.command()
+@expand_options
 def validate(
     context: typer.Context,
     model: Annotated[str, typer.Argument(help="A finished training job's id, or a prefix. With --data, also a file.")],
     study: Study = "",
-    data: Data = None,
-    missing: Missing = None,
-    real: Real = None,
-    derive: Derive = None,
-    read_as: ReadAs = None,
-    out: Out = None,
-    json: Json = False,
+    *,
+    source: Source,
+    output: Output,
     spend: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Validate a trained model on all sites' held-out rows: AUC and calibration, or R².
@@ -365,24 +260,20 @@ def validate(
         from node.analytics.private.support import check_kind
 
         check_kind("validate")
-    run(
-        context,
-        Source(data, missing, real, derive, read_as),
-        lambda stats: stats.validate(model, study=study),
-        out,
-        json,
-    )
+    options = QueryOptions(Scope(study), source, output)
+    run(context, options, lambda stats: stats.validate(model, study=study))
 
 
 @commands.command()
-def show(context: typer.Context, query: QueryId, out: Out = None, json: Json = False) -> None:
+@expand_options
+def show(context: typer.Context, query: QueryId, output: Output) -> None:
     """Print or save an earlier query's result, without using the quota or a privacy budget.
 
     Waits if the query is still running. `lepton study show` lists the queries.
 
     Example: lepton stats show 7d20 --out fit.html
     """
-    present(context, lambda member: member.stats.result(query), out or (), json)
+    present(context, lambda member: member.stats.result(query), output)
 
 
 @commands.command()
@@ -424,12 +315,6 @@ def refuse(
     Example: lepton stats refuse 7d20 --why "not in the protocol"
     """
     publish(context.obj, lambda member: member.stats.refuse(query, why), json=json, done=f"Refused query {query[:8]}.")
-
-
-def _scope(
-    study: str, cohort: str | None, where: list[str] | None, spend: str | None, dry_run: bool, again: bool
-) -> dict[str, Any]:
-    return {"study": study, "cohort": cohort, "where": where or (), "spend": spend, "dry_run": dry_run, "again": again}
 
 
 def _references(options: Sequence[str] | None) -> dict[str, str]:

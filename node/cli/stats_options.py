@@ -1,54 +1,17 @@
-"""The options that the commands of `lepton stats` share."""
+"""The options that the commands of `lepton stats` share. `expand_options` turns the dataclasses into options."""
 
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+
+from node.cli.basics import Json
+from node.cli.draft_options import ReadAs
 
 QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
 Study = Annotated[
     str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
-]
-Cohort = Annotated[str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")]
-Where = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="CONDITION",
-        help="Use only rows such as 'age >= 65', in an exact or private study, or with --data. May be repeated.",
-    ),
-]
-Spend = Annotated[
-    str | None,
-    typer.Option(metavar="PERCENT", help="In a private study: the share of its whole budget to pay, such as 30%."),
-]
-DryRun = Annotated[
-    bool, typer.Option("--dry-run", help="With --spend: show the cost and the expected noise, for free.")
-]
-Again = Annotated[
-    bool, typer.Option("--again", help="With --spend: pay for new noise, instead of showing the same query's result.")
-]
-Data = Annotated[
-    Path | None,
-    typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
-]
-Missing = Annotated[
-    list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
-]
-Real = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
-    ),
-]
-Derive = Annotated[
-    list[str] | None,
-    typer.Option(metavar="NAME=EXPRESSION", help="With --data: a column such as 'old = age >= 65'. May be repeated."),
-]
-Out = Annotated[
-    list[Path] | None,
-    typer.Option(
-        "--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."
-    ),
 ]
 By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
 Ref = Annotated[
@@ -69,3 +32,83 @@ Anova = Annotated[bool, typer.Option("--anova", help="Test each term as a whole,
 MetaAnalysis = Annotated[
     bool, typer.Option("--meta-analysis", help="Also fit the model at each site, and pool those estimates.")
 ]
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The rows that a query uses, and what it pays. Each field is an argument of every query's Python method."""
+
+    study: Study = ""
+    cohort: Annotated[
+        str | None, typer.Option(help="One of the study's cohorts. Default: the query's complete cases.")
+    ] = None
+    where: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="CONDITION",
+            help="Use only rows such as 'age >= 65', in an exact or private study, or with --data. May be repeated.",
+        ),
+    ] = None
+    spend: Annotated[
+        str | None,
+        typer.Option(metavar="PERCENT", help="In a private study: the share of its whole budget to pay, such as 30%."),
+    ] = None
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="With --spend: show the cost and the expected noise, for free.")
+    ] = False
+    again: Annotated[
+        bool,
+        typer.Option("--again", help="With --spend: pay for new noise, instead of showing the same query's result."),
+    ] = False
+
+    def arguments(self) -> dict[str, Any]:
+        """The keyword arguments for that method. An absent option gets the method's default."""
+        return {name: value for name, value in asdict(self).items() if value is not None}
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The options that select a local file."""
+
+    data: Annotated[
+        Path | None,
+        typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
+    ] = None
+    missing: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")
+    ] = None
+    real: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="COLUMN=VALUE", help="With --data: a value that only looks like a missing code. May be repeated."
+        ),
+    ] = None
+    derive: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=EXPRESSION", help="With --data: a column such as 'old = age >= 65'. May be repeated."
+        ),
+    ] = None
+    read_as: ReadAs = None
+
+
+@dataclass(frozen=True, slots=True)
+class Output:
+    """How a result is printed and saved."""
+
+    out: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--out", "-o", help="Also save the result as .csv, .xlsx, .svg, .html, .txt or .json. May be repeated."
+        ),
+    ] = None
+    json: Json = False
+
+
+@dataclass(frozen=True, slots=True)
+class QueryOptions:
+    """The options of every query about a cohort."""
+
+    scope: Scope
+    source: Source
+    output: Output

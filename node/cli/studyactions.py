@@ -416,7 +416,8 @@ def _print_plan(study: Study) -> None:
 
 def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, ...]:
     from node.analytics.reports.format4.private.envelope import share_text
-    from node.api.study_text import query_text, state_text
+    from node.api.query_text import query_text
+    from node.api.study_text import state_text
 
     outcome = state_text(query["state"], query["reason"])
     if query["decision"]:
