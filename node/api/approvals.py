@@ -98,9 +98,10 @@ class Approvals:
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:
         """What the first approver's confirmation said besides the notes on the data."""
         # Imported lazily: listing the approvals needs no statistics code.
+        from node.api.query_text import query_text
         from node.api.stats import Stats
         from node.api.studies import Studies
-        from node.api.study_text import disclosures, query_text
+        from node.api.study_text import disclosures
 
         if decision.kind == "query":
             query = await Stats(self._session).get(decision.subject)

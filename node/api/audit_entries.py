@@ -11,7 +11,7 @@ from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any, Final, TypedDict
 
-from node.api.study_text import query_text
+from node.api.query_text import query_text
 from node.app.admin.audit_report import Record
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.data_links import IMPORT_FOLDER

@@ -1,16 +1,20 @@
 """The methods of the HTTP API, for the server, its OpenAPI document and the client. See docs/http-api.md.
 
 `POST /api/v1/TOPIC/METHOD` takes the keyword arguments of `member.TOPIC.METHOD` as a JSON object. Only the arguments
-listed here exist, and none of them is a path on the server.
+listed here exist, or for a query those of the listed types, and none of them is a path on the server.
 """
 
-from collections.abc import Mapping
+import inspect
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field
 
+from node.analytics.spec.kinds import KINDS, QueryKind
+from node.analytics.spec.regression import Family, Ties
 from node.api import http_shapes as shapes
+from node.api.queries import Queries
 
 PREFIX: Final = "/api/v1"
 WAIT_S_MAX: Final = 40.0
@@ -48,10 +52,40 @@ class Method:
     optional: Mapping[str, Any] = field(default_factory=dict)
 
 
-def _query(summary: str, required: Mapping[str, Any], **optional: Any) -> Method:
-    common = {"study": StudyId, "cohort": Text | None, "where": Texts | Text, "wait_s": WaitS}
-    common |= {"spend": Spend | None, "dry_run": bool, "again": bool}
-    return Method(summary, shapes.StatsResult, required, {**optional, **common})
+_QUERY_TYPES: Final[Mapping[object, Any]] = {
+    bool: bool,
+    int: Number,
+    float: float,
+    str: Text,
+    str | None: Text | None,
+    Sequence[str]: Texts | Text,
+    Sequence[float]: list[float] | float,
+}
+"""The Python types that a query's arguments may have, each with its type in JSON. `Path` must never be one."""
+_QUERY_ARGUMENTS: Final[Mapping[str, Any]] = {
+    "study": StudyId,
+    "model": Id,
+    "spend": Spend | None,
+    "family": Family,
+    "ties": Ties,
+    "ref": dict[Text, Level] | None,
+    "event_level": Level | None,
+    "censor_level": Level | None,
+}
+"""The arguments of queries whose type in JSON does not follow from their type in Python."""
+
+
+def _query(kind: QueryKind) -> Method:
+    """A query takes the arguments of its Python method."""
+    required: dict[str, Any] = {}
+    optional: dict[str, Any] = {}
+    _self, *parameters = inspect.signature(getattr(Queries, kind.name)).parameters.values()
+    for parameter in parameters:
+        json_type = _QUERY_ARGUMENTS.get(parameter.name) or _QUERY_TYPES.get(parameter.annotation)
+        assert json_type is not None, f"add `{parameter.name}` of stats.{kind.name} to _QUERY_ARGUMENTS"
+        arguments = required if parameter.default is parameter.empty else optional
+        arguments[parameter.name] = json_type
+    return Method(kind.summary, shapes.StatsResult, required, optional | {"wait_s": WaitS})
 
 
 _JOB, _STUDY, _QUERY = {"job": Id}, {"study": Id}, {"query": Id}
@@ -79,12 +113,6 @@ _AMENDMENTS = {
     "epsilon": float | None,
 }
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
-_MODEL_OPTIONS: dict[str, Any] = {
-    "ref": dict[Text, Level] | None,
-    **dict.fromkeys(("weights", "ipw"), Text | None),
-    "contrasts": Texts | Text,
-    **dict.fromkeys(("robust", "anova", "meta_analysis"), bool),
-}
 
 METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
@@ -101,39 +129,7 @@ METHODS: Final[Mapping[str, Method]] = {
     "studies.approve": Method("Approve a study.", shapes.Outcome, _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
     "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),
     "studies.withdraw": Method("End a study.", shapes.Outcome, _STUDY, {"why": Text, "allow_without_me": bool}),
-    "stats.count": _query("Count the rows.", {}),
-    "stats.table1": _query(
-        "Describe columns, overall and by group.", {}, variables=Texts | Text, by=Text | None, tests=bool
-    ),
-    "stats.correlation": _query("Correlate numeric columns.", {}, variables=Texts | Text),
-    "stats.crosstab": _query("Cross-tabulate two categorical columns.", {"row": Text, "column": Text}),
-    "stats.histogram": _query("Count a column's values between its cut points.", {"column": Text}, by=Text | None),
-    "stats.glm": _query(
-        "Fit a generalized linear model, such as `disease ~ age + sex`.",
-        {"formula": Text},
-        family=Literal["gaussian", "binomial", "poisson"],
-        **_MODEL_OPTIONS,
-    ),
-    "stats.km": _query(
-        "Estimate Kaplan-Meier curves.",
-        {"time": Text, "event": Text},
-        by=Text | None,
-        event_level=Level | None,
-        at=list[float] | float,
-        competing=bool,
-        censor_level=Level | None,
-    ),
-    "stats.cox": _query(
-        "Fit a Cox model, such as `Surv(time, status) ~ age`.",
-        {"formula": Text},
-        ties=Literal["efron", "breslow"],
-        event_level=Level | None,
-        ph_test=bool,
-        **_MODEL_OPTIONS,
-    ),
-    "stats.validate": Method(
-        "Validate a job's model.", shapes.StatsResult, {"model": Id}, {"study": StudyId, "wait_s": WaitS}
-    ),
+    **{f"stats.{name}": _query(kind) for name, kind in KINDS.items()},
     "stats.list": Method("A study's recent queries.", list[shapes.QuerySummary], {}, {"study": StudyId}),
     "stats.get": Method("The state of a query.", shapes.QuerySummary, _QUERY),
     "stats.result": Method(

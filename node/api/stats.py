@@ -25,13 +25,13 @@ from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFai
 from node.api.forecast import forecast_report
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest, columns
+from node.api.query_text import query_text
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study
 from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_unaffordable
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of, short, study_to_query, why_unusable
-from node.api.study_text import query_text
 from node.app.jobs.queries import ask
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX

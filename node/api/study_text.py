@@ -1,14 +1,6 @@
-"""Describes studies and queries for the command line and the dashboard."""
-
-import shlex
-from collections.abc import Mapping
-from typing import Any
-
-from pydantic import TypeAdapter, ValidationError
+"""Describes studies for the command line and the dashboard."""
 
 from node.analytics.reports.format4.private.envelope import WEIGHTING, share_text
-from node.analytics.spec.query import Query
-from node.analytics.spec.regression import Regression
 from node.api.shapes import Study
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
@@ -19,10 +11,6 @@ from node.learning.spec.privacy import describe_unit
 from node.operator.actor import caller
 from node.operator.study_shapes import StudyPrivacy
 
-_QUERY: TypeAdapter[Query] = TypeAdapter(Query)
-_ARGUMENTS = ("variables", "row", "column", "job")
-_OPTIONS = ("time", "event", "event_level", "censor_level", "by", "family", "ties", "weights", "cohort")
-_FLAGS = ("competing", "robust", "anova", "meta_analysis", "ph_test")
 _HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
@@ -49,29 +37,6 @@ PRIVATE_LIMITS = (
     "who is also in another owner's data is protected less."
 )
 WITHOUT_PRIVATE = "The other owners may continue without you, such as after you withdraw. The guarantee still holds."
-
-
-def query_text(fields: Mapping[str, Any] | None) -> str:
-    """A query as the arguments of `lepton stats`."""
-    try:
-        query = _QUERY.validate_python(fields)
-    except ValidationError:
-        return "an invalid query"
-    given = query.model_dump(exclude_defaults=True)
-    words: list[str] = [query.kind]
-    for name in _ARGUMENTS:
-        value = given.get(name, ())
-        words += [short(value) if name == "job" else value] if isinstance(value, str) else value
-    if isinstance(query, Regression):
-        words.append(query.formula)
-        given = {name: value for name, value in given.items() if name not in ("time", "event", "event_level")}
-        words += [word for name, level in query.references.items() for word in ("--ref", f"{name}={level}")]
-        words += [] if query.ipw is None else ["--ipw", query.ipw.formula]
-        words += [word for text in query.contrasts for word in ("--contrast", text)]
-    words += [word for name in _OPTIONS if name in given for word in (f"--{name.replace('_', '-')}", given[name])]
-    words += ["--at", ",".join(f"{time:.15g}" for time in given["at"])] if "at" in given else []
-    words += [word for text in query.where for word in ("--where", text)]
-    return shlex.join([*words, *(f"--{name.replace('_', '-')}" for name in _FLAGS if name in given)])
 
 
 def state_text(state: str, reason: str) -> str:

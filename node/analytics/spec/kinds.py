@@ -40,6 +40,8 @@ class QueryKind:
     """One sentence, for the OpenAPI document."""
     model: Reference
     """A `BaseQuery`."""
+    arguments: tuple[str, ...] = ()
+    """The attributes of the model that the command takes as positional arguments."""
     guarded: Reference
     """The `Procedure` of guarded studies. It applies the disclosure rules, or calls `Analysis.require_exact`."""
     exact: Reference
@@ -65,6 +67,7 @@ _DECLARED: Final = (
         name="table1",
         summary="Describe columns, overall and by group.",
         model="spec.descriptive:Table1",
+        arguments=("variables",),
         guarded="queries.table1:Table1Procedure",
         exact="queries.exact_table1:ExactTable1Procedure",
         report="reports.format4.table1:report",
@@ -75,6 +78,7 @@ _DECLARED: Final = (
         name="crosstab",
         summary="Cross-tabulate two categorical columns.",
         model="spec.descriptive:Crosstab",
+        arguments=("row", "column"),
         guarded="queries.crosstab:CrosstabProcedure",
         exact="queries.crosstab:CrosstabProcedure",
         report="reports.format4.crosstab:report",
@@ -85,6 +89,7 @@ _DECLARED: Final = (
         name="histogram",
         summary="Count a column's values between its cut points.",
         model="spec.descriptive:Histogram",
+        arguments=("column",),
         guarded="queries.histogram:HistogramProcedure",
         exact="queries.histogram:HistogramProcedure",
         report="reports.format4.histogram:report",
@@ -95,6 +100,7 @@ _DECLARED: Final = (
         name="correlation",
         summary="Correlate numeric columns.",
         model="spec.descriptive:Correlation",
+        arguments=("variables",),
         guarded="queries.correlation:CorrelationProcedure",
         exact="queries.correlation:CorrelationProcedure",
         report="reports.format4.correlation:report",
@@ -104,6 +110,7 @@ _DECLARED: Final = (
         name="glm",
         summary="Fit a generalized linear model, such as `disease ~ age + sex`.",
         model="spec.regression:Glm",
+        arguments=("formula",),
         guarded="queries.regression.glm:GlmProcedure",
         exact="queries.regression.glm:GlmProcedure",
         report="reports.format4.glm:report",
@@ -122,6 +129,7 @@ _DECLARED: Final = (
         name="cox",
         summary="Fit a Cox model, such as `Surv(time, status) ~ age`.",
         model="spec.regression:Cox",
+        arguments=("formula",),
         guarded="queries.regression.cox:CoxProcedure",
         exact="queries.regression.cox:CoxProcedure",
         report="reports.format4.cox:report",
@@ -134,6 +142,7 @@ _DECLARED: Final = (
         name="validate",
         summary="Validate a job's model.",
         model="spec.validation:Validate",
+        arguments=("job",),
         guarded="queries.validate:ValidateProcedure",
         exact="queries.validate:ValidateProcedure",
         report="reports.format4.validate:report",

@@ -2,7 +2,6 @@ import pytest
 
 from node.api import InvalidArgument
 from node.api.study_choice import current_study, study_to_query
-from node.api.study_text import query_text
 
 
 def study(id_, state="active", **fields):
@@ -40,21 +39,3 @@ def test_queries_use_the_active_study_and_amendments_build_on_the_newest_open_on
 def test_without_one_usable_study_the_error_says_what_to_do(studies, message):
     with pytest.raises(InvalidArgument, match=message):
         study_to_query(studies, "lab")
-
-
-@pytest.mark.parametrize(
-    ("fields", "text"),
-    [
-        (None, "an invalid query"),
-        ({"kind": "table1", "variables": ["a b", "c"], "by": "d", "cohort": "e"}, "table1 'a b' c --by d --cohort e"),
-        ({"kind": "km", "time": "t", "event": "e", "event_level": "2"}, "km --time t --event e --event-level 2"),
-        ({"kind": "cox", "time": "t", "event": "e"}, "cox 'Surv(t, e) ~ strata(site)'"),
-        (
-            {"kind": "glm", "response": {"column": "y"}, "family": "poisson", "robust": True, "references": {"a": "b"}},
-            "glm 'y ~ 1' --ref a=b --family poisson --robust",
-        ),
-        ({"kind": "validate", "job": "ab" * 32, "task": "binary", "outcome": "y"}, "validate abababab"),
-    ],
-)
-def test_a_query_is_listed_as_its_command(fields, text):
-    assert query_text(fields) == text
