@@ -22,6 +22,11 @@ def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[s
     return (*(f"missing={pair}" for pair in missing), *(f"real={pair}" for pair in real))
 
 
+def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:
+    """The hints that a table still needs once it is written as it was read: those that confirm real values."""
+    return tuple(hint for hint in read_as if hint.startswith("real="))
+
+
 def as_options(read_as: Sequence[str]) -> str:
     """The command-line options that give these hints, quoted for a shell."""
     words = []

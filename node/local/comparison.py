@@ -1,6 +1,7 @@
 """Compares the federated model with local-only and centralized baselines.
 
-Only `lepton spawn` can do this, because it has every member's data. A daemon has only its own.
+`lepton spawn` can do this, because it has every member's data. Its baselines have the same job and trainer as the
+simulator's centralized one, but are scored on test rows that no member has seen, instead of the validation rows.
 """
 
 import os
@@ -10,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean
 
-from node.authoring.files.job_forms import form_of
+from node.authoring.files.baseline_job import baseline_job
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge
-from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
-from node.local.plan import Scenario, Share
+from node.learning.spec.recipe import FILES_VARIABLE
+from node.local.plan import Scenario, Share, job_of
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 
@@ -101,9 +102,8 @@ def measure(
         return None
     # The scenario's program is trusted, because the user supplied it.
     os.environ.setdefault(FILES_VARIABLE, str(scenario.folder))
-    recipe = scenario.spec.encoded
-    if (form := form_of(scenario.spec.family)).has_rounds_in_recipe:
-        recipe = canonical_json(form.with_rounds(scenario.recipe, rounds, scenario.settings.get("patience")))
+    document = job_of(scenario) | {"rounds": rounds}
+    recipe = baseline_job(scenario.folder, document, scenario.spec).proposal.terms.recipe
     members = []
     for index, share in enumerate(shares):
         progress("Local-only baselines", index, len(shares) + 1)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from node.authoring.drafts.placeholder_data import write_placeholder_data
 from node.local.plan import Scenario, read_scenario
 from node.local.processes import ClusterError
 
@@ -27,10 +28,8 @@ def drafted_scenario(name: str, draft: Drafter, data: Sequence[Path], count: int
         raise ClusterError(f"give --data once for all {count} members, or once for each")
     with tempfile.TemporaryDirectory(prefix="lepton-draft-") as scratch:
         folder = Path(scratch)
-        # For a program that generates its data. An empty folder cannot be approved.
-        (folder / "no-data").mkdir()
-        (folder / "no-data" / "README.txt").write_text("lepton spawn was started without --data.\n")
-        paths = [str(path.resolve()) for path in data] or ["no-data"]
+        placeholder = write_placeholder_data(folder, "spawn")
+        paths = [str(path.resolve()) for path in data] or [placeholder.name]
         draft(folder / "job.toml", folder / paths[0], count)
         # The order of the names is that of the partitions.
         files = {f"member-{at:0{len(str(count - 1))}}": paths[at % len(paths)] for at in range(count)}

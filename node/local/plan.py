@@ -15,6 +15,7 @@ from node.app.folder.data_links import link_folder
 from node.authoring.files.jobfile import JobFile, read_job_file, with_program
 from node.authoring.files.program_table import ProgramTable
 from node.base.limits import GROUP_IDS
+from node.base.read_hints import hints_for_copy
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
@@ -250,8 +251,8 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
             write_table(table.drop_columns(_STRATUM), path)
-        real = tuple(hint for hint in scenario.read_as.get(file, ()) if hint.startswith("real="))
-        shares.append(Share(org, *paths, read_as=real))
+        read_as = hints_for_copy(scenario.read_as.get(file, ()))
+        shares.append(Share(org, *paths, read_as=read_as))
     return sorted(shares, key=lambda share: share.org)
 
 

@@ -9,10 +9,10 @@ from typing import Any
 from node.authoring.drafts.script import draft_script
 from node.authoring.drafts.script_sources import script_sources
 from node.authoring.drafts.variables import variable_notes
+from node.authoring.files.baseline_job import baseline_job
 from node.authoring.files.job_forms import advice_for_unknown
 from node.authoring.files.jobfile import JobFile, JobProposal, check_document, read_job_file
 from node.authoring.files.protection_tables import AggregationTable
-from node.base.limits import GROUP_IDS
 from node.base.types import OrgId
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import SCRIPT_FOLDER
@@ -63,16 +63,10 @@ class Job:
         return f"give lepton.rounds an `evaluate` that returns a loss, or name its metric: {metric}"
 
     def without_federation(self) -> "Job":
-        """The job of one site that shares nothing, and so needs no aggregation and no noise."""
-        document = {name: self.document[name] for name in ("name", "purpose", "rounds", "recipe")}
-        if "patience" in self.document:
-            document["patience"] = self.document["patience"]
-        if (unit := self.spec.recipe.privacy_unit) not in (None, GROUP_IDS) and self.spec.holds_out:
-            # The same persons must be held out.
-            document["recipe"] = {**document["recipe"], "held_out": unit}
-        proposal = JobFile.read(self.file, document).proposal(self.file, 1, LATEST)
+        """The job that the baselines train."""
+        baseline = baseline_job(self.file, self.document, self.spec)
         partitions = self.partitions if self.spec.family.has_partitions else ()
-        return replace(self, document=document, proposal=proposal, partitions=partitions, start=None)
+        return replace(self, document=baseline.document, proposal=baseline.proposal, partitions=partitions, start=None)
 
 
 def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[SiteData]]:

@@ -13,8 +13,9 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
+from node.authoring.drafts.placeholder_data import write_placeholder_data
 from node.base.limits import PARTICIPANTS_MAX
-from node.base.read_hints import describe_inapplicable
+from node.base.read_hints import describe_inapplicable, hints_for_copy
 from node.base.table_formats import TABLE_KINDS, writable_suffix
 from node.base.types import is_org_id
 from node.learning.data.split import write_table
@@ -74,15 +75,14 @@ def sites_of(
     if not data and (has_columns or not count or request.skew):
         raise SimulationError("give --data for each site, or one table with --split-by COLUMN or --sites N")
     if count and not request.skew and (partitions_itself or not data):
-        path = data[0][1] if data else _no_data()
+        path = data[0][1] if data else write_placeholder_data(Path(tempfile.mkdtemp()), "simulate")
         data = [(name, path) for name in _numbered(count)]
         if not partitions_itself:
             note("Without --data, all sites run the same code on the same data.")
     elif count or request.split_by:
         division = Division(request.split_by, count, read_as, request.skew, request.label, request.seed)
         data = divide(division, data[0][1], Path(tempfile.mkdtemp()), recipe, note)
-        # The parts are written as they were read.
-        read_as = tuple(hint for hint in read_as if hint.startswith("real="))
+        read_as = hints_for_copy(read_as)
     if len(data) > PARTICIPANTS_MAX:
         raise SimulationError(f"a job has at most {PARTICIPANTS_MAX} sites, not {len(data)}")
     keys = [path.read_bytes() for path in request.split_keys]
@@ -92,12 +92,6 @@ def sites_of(
     keys = keys or [hashlib.sha256(f"simulation {request.seed}".encode()).digest()] * len(data)
     sites = sorted(zip(site_names(data), data, keys, strict=True))
     return [SiteData(name, path.resolve(), read_as, key) for name, (_, path), key in sites]
-
-
-def _no_data() -> Path:
-    (folder := Path(tempfile.mkdtemp()) / "no-data").mkdir()
-    (folder / "README.txt").write_text("lepton simulate was started without --data.\n")
-    return folder
 
 
 def _numbered(count: int) -> list[str]:
