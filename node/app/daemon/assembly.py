@@ -117,11 +117,28 @@ class MemberNode(LedgerNode):
         )
 
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
-        key = split_key(self._folder.split_key, entropy)
         self._cluster = cluster_of(self._settings, self._folder.root)
+        self._egress = EgressPolicy(**self._settings.egress.model_dump())
+        self._sealer = FileSealer(*self._keys.data)
+        records = StudyRecords(self._folder, self._sealer)
+        rows = self._open_rows()
+        self._assemble_gates(rows)
+        learner = self._open_learner(entropy, rows)
+        study_data = self._open_study_data(clock, rows, records, learner)
+        self._assemble_training(clock, entropy, rows, learner, study_data)
+        self._assemble_studies(entropy, rows, records, study_data)
+        self._assemble_membership()
+        self._assemble_tasks(clock, rows)
+        approvals = self._assemble_job_approvals(entropy, rows, learner)
+        self._assemble_backend(clock, members, approvals, learner)
+
+    def _open_rows(self) -> ApprovedRows:
         rows = ApprovedRows(self.gate, self._folder, self._pending, self._vault, self.auditor.on_job)
-        egress = EgressPolicy(**self._settings.egress.model_dump())
-        self._job_gate = JobGate(self.gate, self.store.state, egress)
+        self._stack.push_async_callback(rows.close)
+        return rows
+
+    def _assemble_gates(self, rows: ApprovedRows) -> None:
+        self._job_gate = JobGate(self.gate, self.store.state, self._egress)
         self._gate = ConsentGate(
             self.org,
             self._pending,
@@ -131,6 +148,9 @@ class MemberNode(LedgerNode):
             self._job_gate,
             self._follower.is_catching_up,
         )
+
+    def _open_learner(self, entropy: SystemEntropy, rows: ApprovedRows) -> ProcessLearner:
+        key = split_key(self._folder.split_key, entropy)
         learner = learner_of(
             self._folder,
             self._settings,
@@ -141,15 +161,23 @@ class MemberNode(LedgerNode):
             lambda id_: self._approved_job(id_).terms.rounds,
             rows.read_as,
         )
-        sealer = FileSealer(*self._keys.data)
-        self._stack.push_async_callback(rows.close)
         self._stack.push_async_callback(learner.close_all)
-        records, memory_mb = StudyRecords(self._folder, sealer), self._settings.learning.memory_mb
+        return learner
+
+    def _open_study_data(
+        self, clock: Clock, rows: ApprovedRows, records: StudyRecords, learner: ProcessLearner
+    ) -> StudyData:
+        memory_mb = self._settings.learning.memory_mb
         held_out = HeldOutScores(
             self.org, self.store.state, learner, rows, self._job_gate, lambda: self.training.results
         )
-        study_data = StudyData(self.org, self._pending, clock, rows, records, egress, memory_mb, held_out)
+        study_data = StudyData(self.org, self._pending, clock, rows, records, self._egress, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
+        return study_data
+
+    def _assemble_training(
+        self, clock: Clock, entropy: SystemEntropy, rows: ApprovedRows, learner: ProcessLearner, study_data: StudyData
+    ) -> None:
         statistics = partial(Statistics, self.store.state, study_data)
         self.training = TrainingEngine(
             org=self.org,
@@ -161,7 +189,7 @@ class MemberNode(LedgerNode):
             submit=self.submitter.tell,
             rows=rows,
             releases=self._job_gate,
-            sealer=sealer,
+            sealer=self._sealer,
             fetcher=self.fetcher,
             on_work_done=self.exchange.changed,
             members=lambda: members_at_head(self.store.state).keys,
@@ -172,7 +200,7 @@ class MemberNode(LedgerNode):
             chain=self.chain,
             keyring=self._keys,
             behind=self._is_behind,
-            egress=egress,
+            egress=self._egress,
             models_kept=self._settings.models.keep,
             algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
             stop_of=self._gate.job_stop,
@@ -180,18 +208,20 @@ class MemberNode(LedgerNode):
                 id_.hex(), [printable(f"lepton: {line}")], learner.stage_of(id_)
             ),
         )
-        self._assemble_studies(entropy, rows, records, study_data)
+
+    def _assemble_membership(self) -> None:
         self.renewal = Renewal(
             self.org,
             self._folder.root,
             self._folder.card,
-            Holders(self._keys, sealer, [self.transport]),
+            Holders(self._keys, self._sealer, [self.transport]),
             self.store.state,
             submit=lambda contract, method, payload, wait_s: self.backend.submit(contract, method, payload, wait_s),
         )
         self.reception = JoinRequestHandler(Applicants(self._folder.applicants), self.store.state, self._publish_card)
-        self._assemble_tasks(clock, rows)
-        approvals = Approvals(
+
+    def _assemble_job_approvals(self, entropy: SystemEntropy, rows: ApprovedRows, learner: ProcessLearner) -> Approvals:
+        return Approvals(
             self.org,
             self._folder,
             self.store.state,
@@ -199,11 +229,10 @@ class MemberNode(LedgerNode):
             rows,
             self._vault,
             entropy,
-            egress,
+            self._egress,
             trains_on_dask=self._settings.learning.engine == "dask",
             sign_off=self._sign_off,
         )
-        self._assemble_backend(clock, members, approvals, learner)
 
     def _assemble_studies(
         self, entropy: SystemEntropy, rows: ApprovedRows, records: StudyRecords, data: StudyData
