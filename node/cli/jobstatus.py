@@ -62,21 +62,29 @@ def job_state(job: JobSummary) -> str:
     if job.get("stopped_here"):
         return f"stopped here ({job['state']} on the ledger)"
     ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
-    return f"queued behind {', '.join(ahead)}" if ahead else "failing" if is_failing(job) else job["state"]
+    if ahead:
+        return f"queued behind {', '.join(ahead)}"
+    return "failing" if is_failing(job) else job["state"]
 
 
 def local_error(job: JobSummary, status: Status) -> str:
     """Why this member cannot train in the job; empty if it can."""
     # A remote user's status has neither.
-    failing_jobs, worked_on = status.get("failing_jobs", {}), status.get("worked_on")
-    return failing_jobs.get(job["id"]) or (worked_on == job["id"] and status["trouble"]) or ""
+    failing_jobs = status.get("failing_jobs", {})
+    worked_on = status.get("worked_on")
+    if error := failing_jobs.get(job["id"]):
+        return error
+    if worked_on == job["id"]:
+        return status["trouble"] or ""
+    return ""
 
 
 def failing(job: JobSummary) -> str:
     """Where training fails, and what to do; empty if it fails nowhere."""
     if not job.get("failing"):
         return ""
-    id_, is_everywhere = job["id"][:16], fails_everywhere(job)
+    id_ = job["id"][:16]
+    is_everywhere = fails_everywhere(job)
     place = "every participant" if is_everywhere else ", ".join(job["failing"])
     cause = NOT_AN_OUTAGE if is_everywhere else ""
     retries = f"They retry less and less often. To end the job, {job['proposer']} can run: lepton job stop {id_}"

@@ -24,11 +24,7 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
         (
             study["id"][:8],
             study["name"],
-            f"waiting for {', '.join(study['awaited'])}"
-            if study["awaited"]
-            else "paused"
-            if study.get("paused")
-            else study["state"],
+            _state(study),
             f"{study['used']}/{study['quota']}" + _privacy(study),
             (study["amends"] or "")[:8],
             study["reason"],
@@ -37,6 +33,12 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
     ]
     print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
     print_truncation_hint(studies, "lepton study show ID")
+
+
+def _state(study: StudySummary) -> str:
+    if study["awaited"]:
+        return f"waiting for {', '.join(study['awaited'])}"
+    return "paused" if study.get("paused") else study["state"]
 
 
 def _privacy(study: StudySummary) -> str:
